@@ -48,6 +48,13 @@ const IN_CONSOLE: [&str; 24] = [
     "WorkProgress",
 ];
 const TO_JSON: &str = r#"#[derive(serde::Serialize)] #[serde(rename_all = "camelCase")]"#;
+/// The enum fields that the web console shows by name, each with its function in `src/json.rs`.
+const BY_NAME: [(&str, &str); 4] = [
+    ("Move.step", "name::<MoveStep, _>"),
+    ("Node.state", "name::<MembershipState, _>"),
+    ("RegionStatus.state", "name::<RegionState, _>"),
+    ("RegionTable.status", "uppercase_name::<ReplicaState, _>"),
+];
 
 /// Compiles the server of `kv.proto`. In its replies, an item is `bytes`, which has the same wire
 /// format as an embedded message. All other messages are those of the client.
@@ -102,6 +109,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut builder = tonic_prost_build::configure();
     for name in IN_CONSOLE {
         builder = builder.message_attribute(format!(".ringkv.admin.v1.{name}"), TO_JSON);
+    }
+    for (field, function) in BY_NAME {
+        let attribute = format!(r#"#[serde(serialize_with = "crate::json::{function}")]"#);
+        builder = builder.field_attribute(format!(".ringkv.admin.v1.{field}"), attribute);
     }
     builder
         .bytes(".")

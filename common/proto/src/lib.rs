@@ -10,6 +10,7 @@ pub mod backup_config;
 pub mod cache_config;
 pub mod client;
 pub mod identity;
+mod json;
 
 /// The APIs that the operator and the proxies of a cache call on a node.
 pub mod admin {

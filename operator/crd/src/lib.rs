@@ -45,7 +45,7 @@ pub use capacity::{AutoScaling, Capacity, Enforce, ScalingPolicy, TableLimit};
 pub use definitions::{Definition, GROUP, VERSION, definition, definitions};
 pub use kv_rules::parse::{duration, quantity};
 pub use pod::{Mount, PodVolume, Sidecar, SidecarPort};
-pub use regions::{ClusterRef, Peer, PeerStatus, Regions};
+pub use regions::{ClusterRef, Peer, PeerState, PeerStatus, Regions};
 pub use replication::{ReplicationMode, TableReplication};
 pub use spec::{
     Auth, AuthMode, Background, Bytes, CommonMetadata, Day, Disruption, Growth, IpFamilyPolicy,
@@ -59,5 +59,5 @@ pub use status::{
 };
 pub use table::{
     BillingMode, DeletionPolicy, KeyType, KvTable, KvTableSpec, KvTableStatus, PointInTimeRecovery,
-    ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin,
+    ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin, TableState,
 };

@@ -88,7 +88,7 @@ pub struct PeerStatus {
     /// `Suspended`: no changes are retained for it, and it catches up by a scan. `Diverged`: it
     /// or this region has started from older volumes. `Unconfigured`: its address or its CA is
     /// unknown. `Unknown`: the nodes of this cluster have not reported.
-    pub state: String,
+    pub state: PeerState,
     /// Number of tables that have a replica in the region.
     pub tables: u64,
     /// Age of the oldest write that the region has not acknowledged, in seconds, rounded down.
@@ -99,6 +99,32 @@ pub struct PeerStatus {
     /// Description of the region's problem. Omitted if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+}
+
+/// State of a peer region.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
+pub enum PeerState {
+    /// The region is connected.
+    Up,
+    /// The region has not been reached yet.
+    Connecting,
+    /// The region is unreachable.
+    Down,
+    /// No changes are retained for the region.
+    Suspended,
+    /// One of the two regions has started from older volumes.
+    Diverged,
+    /// The region's address or CA is unknown.
+    Unconfigured,
+    /// The nodes have not reported a state that the operator knows.
+    #[default]
+    Unknown,
+}
+
+impl std::fmt::Display for PeerState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Debug::fmt(self, f)
+    }
 }
 
 /// Whether the text is a valid name for a region.

@@ -299,7 +299,7 @@ pub struct KvTableStatus {
     /// Status of the table in the DynamoDB API: `CREATING`, `ACTIVE`, `UPDATING` or `DELETING`.
     /// Omitted if the table does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub table_status: Option<String>,
+    pub table_status: Option<TableState>,
     /// ID of the table. IDs are never reused. Omitted if the table does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table_id: Option<String>,
@@ -347,7 +347,28 @@ pub struct ReplicaStatus {
     /// Name of the region.
     pub region: String,
     /// Status of the replica in the DynamoDB API, such as `CREATING`, `ACTIVE` or `DELETING`.
-    pub status: String,
+    pub status: TableState,
+}
+
+/// Status of a table, an index or a replica in the DynamoDB API.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum TableState {
+    /// It is being created.
+    #[default]
+    Creating,
+    /// It is serving.
+    Active,
+    /// It is serving while it is being updated.
+    Updating,
+    /// It is being deleted.
+    Deleting,
+}
+
+impl std::fmt::Display for TableState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&format!("{self:?}").to_uppercase())
+    }
 }
 
 /// Origin of a table.

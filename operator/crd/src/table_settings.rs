@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::TableKey;
+use crate::table::TableState;
 
 /// A local secondary index, which orders the items of a partition key by another attribute.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
@@ -186,7 +187,7 @@ pub struct IndexStatus {
     /// ARN of the index.
     pub arn: String,
     /// Status of the index in the DynamoDB API: `CREATING`, `ACTIVE`, `UPDATING` or `DELETING`.
-    pub status: String,
+    pub status: TableState,
 }
 
 /// Parts of a table that the spec declares or has declared, and that still exist. The operator

@@ -14,7 +14,9 @@ use kv_operator_core::model::access::{AccessPolicy, AccessState, DeclaredKey, sc
 use kv_operator_core::model::regions::Regions;
 use kv_operator_core::model::tls::Policy;
 use kv_operator_core::model::{Auth, Cluster};
-use kv_operator_core::platform::access::{self, ClusterKey, Inputs, Issuer, Next, Sources, Stored};
+use kv_operator_core::platform::access::{
+    self, AccessInputs, ClusterKey, Issuer, Next, Sources, Stored,
+};
 
 use super::dir::{Dir, create_dir, entries, read_file, remove_if_exists, write_file};
 use super::{Error, tls};
@@ -107,8 +109,13 @@ impl Access {
     }
 
     fn stored(&self) -> Result<Option<Stored>, Error> {
-        let ledger = read_file(&self.dir.access_ledger())?;
-        Ok(Stored::read(ledger, read_file(&self.dir.access_config())?))
+        let path = self.dir.access_ledger();
+        let ledger = read_file(&path)?;
+        let config = read_file(&self.dir.access_config())?.unwrap_or_default();
+        let stored = ledger.map(|ledger| Stored::read(&ledger, config));
+        stored
+            .transpose()
+            .map_err(|source| Error::Corrupt { path, source })
     }
 
     fn read_secret<T>(
@@ -165,7 +172,7 @@ impl Access {
                 problem: None,
             });
         }
-        let inputs = Inputs {
+        let inputs = AccessInputs {
             policy: &self.policy,
             keys: &self.keys,
             sources: &self.sources(stored),
@@ -306,5 +313,28 @@ impl Access {
         let scripts =
             scripts.map(|(name, pair)| (folder.join(format!("{name}.{EXTENSION}")), script(pair)));
         Ok(scripts.chain(ca.clone()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_crd::KvCluster;
+    use kv_operator_core::model::Defaults;
+    use kv_operator_core::model::validate::validate;
+
+    use super::*;
+
+    #[test]
+    fn a_corrupt_ledger_is_neither_replaced_nor_quoted() {
+        let root = tempfile::tempdir().expect("directory");
+        let dir = Dir::create(root.path()).expect("created");
+        let object = KvCluster::new("rides", serde_yaml::from_str("nodes: 3").expect("a spec"));
+        let cluster = validate(&object, Defaults::LOCAL).expect("valid");
+        write_file(&dir.access_ledger(), br#"{"keys": "hidden"}"#).expect("written");
+        let error = Access::new(&dir, &cluster, &[])
+            .apply()
+            .expect_err("corrupt");
+        assert!(matches!(error, Error::Corrupt { .. }));
+        assert!(!chain(&error).contains("hidden"));
     }
 }

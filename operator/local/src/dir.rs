@@ -28,6 +28,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::FlockOperation;
+use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use super::process::Process;
@@ -565,6 +566,18 @@ pub fn read_file(path: &Path) -> Result<Option<String>, Error> {
     }
 }
 
+/// Reads a JSON file. Returns `None` if it does not exist.
+///
+/// # Errors
+/// Fails if the file is unreadable or corrupt.
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Error> {
+    let parsed = read_file(path)?.map(|text| serde_json::from_str(&text));
+    parsed.transpose().map_err(|source| Error::Corrupt {
+        path: path.to_owned(),
+        source,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -577,7 +590,7 @@ mod tests {
         let ours = [
             "nodes/rides-1/data/log",
             "nodes/rides-12/node.json",
-            "tls/ca.key",
+            "tls/authorities.json",
             "tls/operator.crt.new",
             "access.json",
             "access-ledger.json",

@@ -159,6 +159,15 @@ fn remedy(path: &Path) -> &'static str {
         Some("authorities.json") => {
             "stop the cluster and move the file's directory away, and the certificates will be recreated"
         }
+        Some("access-ledger.json") => "move it away, and all generated keys will be replaced",
+        Some("node.json")
+            if path
+                .ancestors()
+                .nth(2)
+                .is_some_and(|it| it.ends_with("caches")) =>
+        {
+            "move it away, and it will be recreated"
+        }
         Some("node.json") => {
             "restore it from a backup, or move the file's directory away and `replace` the node"
         }

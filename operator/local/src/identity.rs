@@ -36,16 +36,12 @@ pub fn read(path: &Path) -> Result<Option<IdentityFile>, Error> {
     serde_json::from_str(&text).map(Some).map_err(corrupt)
 }
 
-/// Writes the identity durably, in the newest format.
+/// Writes the identity durably.
 ///
 /// # Errors
 /// Fails on an I/O error.
 pub fn write(path: &Path, identity: &IdentityFile) -> Result<(), Error> {
-    let identity = IdentityFile {
-        format: FORMAT,
-        ..identity.clone()
-    };
-    let text = serde_json::to_vec_pretty(&identity).map_err(|source| Error::Corrupt {
+    let text = serde_json::to_vec_pretty(identity).map_err(|source| Error::Corrupt {
         path: path.to_owned(),
         source,
     })?;
@@ -54,34 +50,15 @@ pub fn write(path: &Path, identity: &IdentityFile) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]
-    fn reads_format_1() {
-        let text = "{\n  \"format\": 1,\n  \"clusterId\": \"c-1\",\n  \"name\": \"rides\",\n  \"isFormed\": true\n}";
+    fn format_1_is_frozen() {
+        let text = "{\n  \"format\": 1,\n  \"clusterId\": \"c-1\",\n  \"name\": \"rides\",\n  \"isFormed\": true,\n  \"initialMembers\": [\n    1,\n    3\n  ]\n}";
         let dir = tempfile::tempdir().expect("directory");
         let path = dir.path().join("cluster.json");
-        std::fs::write(&path, text).expect("written");
         let identity = IdentityFile {
             format: 1,
-            cluster_id: "c-1".into(),
-            name: "rides".into(),
-            is_formed: true,
-            initial_members: BTreeSet::new(),
-            copied_from: Vec::new(),
-        };
-        assert_eq!(read(&path).expect("read"), Some(identity));
-    }
-
-    #[test]
-    fn format_2_is_frozen() {
-        let text = "{\n  \"format\": 2,\n  \"clusterId\": \"c-1\",\n  \"name\": \"rides\",\n  \"isFormed\": true,\n  \"initialMembers\": [\n    1,\n    3\n  ]\n}";
-        let dir = tempfile::tempdir().expect("directory");
-        let path = dir.path().join("cluster.json");
-        let identity = IdentityFile {
-            format: 2,
             cluster_id: "c-1".into(),
             name: "rides".into(),
             is_formed: true,
@@ -103,7 +80,7 @@ mod tests {
             read(&path),
             Err(Error::UnsupportedFormat {
                 found: 3,
-                supported: 2,
+                supported: 1,
                 ..
             })
         ));

@@ -5,22 +5,14 @@ use std::path::Path;
 pub use kv_operator_core::platform::node_config::NodeConfig;
 
 use super::Error;
-use super::dir::{read_file, write_file};
+use super::dir::{read_file, read_json, write_file};
 
 /// Reads a node's configuration. Returns `None` if it has none yet.
 ///
 /// # Errors
 /// Fails if the file is unreadable or corrupt.
 pub fn read(path: &Path) -> Result<Option<NodeConfig>, Error> {
-    let Some(text) = read_file(path)? else {
-        return Ok(None);
-    };
-    serde_json::from_str(&text)
-        .map(Some)
-        .map_err(|source| Error::Corrupt {
-            path: path.to_owned(),
-            source,
-        })
+    read_json(path)
 }
 
 /// Writes a node's configuration if it has changed.

@@ -23,8 +23,7 @@ pub struct NodeMeta {
 }
 
 impl NodeMeta {
-    /// Reads the metadata. Nodes that predate node groups have no file, and belong to the default
-    /// group.
+    /// Reads the metadata. A node that is being prepared has no file yet.
     ///
     /// # Errors
     /// Fails if the file is unreadable or corrupt.

@@ -10,7 +10,7 @@ use kv_operator_core::model::regions::{ClusterName, PeerSource, Regions, Resolve
 use kv_operator_core::platform::trust_secret::Export;
 use kv_proto::admin::RegionPeer;
 
-use super::dir::{Dir, read_file};
+use super::dir::{Dir, read_file, read_json};
 use super::{Error, identity, node_config, tls};
 
 /// The maximum number of addresses that the nodes accept for one peer.
@@ -22,10 +22,12 @@ pub(super) fn resolve(dir: &Dir, own: &ClusterName, regions: &Regions) -> Resolv
         let lookup = match source {
             PeerSource::Cluster(other) => {
                 let consents = |object: &KvCluster| regions.is_named_by(own, region, object);
-                let sibling = dir.sibling(&other.name);
-                match sibling.filter(|sibling| object(sibling).as_ref().is_some_and(consents)) {
-                    Some(sibling) => referenced(&sibling, region, &other.name),
-                    None => Err(regions.not_named_by(own, region, other)),
+                match dir.sibling(&other.name).map(|it| (object(&it), it)) {
+                    Some((Err(error), _)) => Err(chain(&error)),
+                    Some((Ok(Some(object)), sibling)) if consents(&object) => {
+                        referenced(&sibling, region, &other.name)
+                    }
+                    _ => Err(regions.not_named_by(own, region, other)),
                 }
             }
             PeerSource::Exported {
@@ -53,8 +55,8 @@ pub fn export(dir: &Dir, region: &str) -> Result<Option<Export>, Error> {
     }))
 }
 
-fn object(dir: &Dir) -> Option<KvCluster> {
-    serde_json::from_str(&read_file(&dir.status()).ok()??).ok()
+fn object(dir: &Dir) -> Result<Option<KvCluster>, Error> {
+    read_json(&dir.status())
 }
 
 fn referenced(dir: &Dir, region: &str, name: &str) -> Result<RegionPeer, String> {
@@ -88,4 +90,17 @@ fn exported(dir: &Dir, region: &str, name: &str) -> Result<Export, String> {
             path.display()
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_corrupt_peer_is_not_taken_for_a_missing_one() {
+        let root = tempfile::tempdir().expect("directory");
+        let dir = Dir::create(root.path()).expect("created");
+        std::fs::write(dir.status(), "{").expect("written");
+        assert!(matches!(object(&dir), Err(Error::Corrupt { .. })));
+    }
 }

@@ -302,13 +302,13 @@ impl LocalPlatform {
         }
         // The data of a node is in `DIR/nodes/<name>/data`.
         let root_of = |config: NodeConfig| Dir::open(config.data_dir.ancestors().nth(3)?).ok();
-        let is_original = |other: &Dir| {
-            let found = identity::read(&other.identity()).ok().flatten();
-            other.root() != self.dir.root() && found.is_some_and(|it| it.cluster_id == cluster_id)
-        };
-        let mut roots = self.configs()?.into_values().filter_map(root_of);
-        let original = roots.find(is_original);
-        Ok(original.map(|dir| CopyState::FromDirectory(dir.root().display().to_string())))
+        for other in self.configs()?.into_values().filter_map(root_of) {
+            if other.root() != self.dir.root() && holds_cluster(&other, cluster_id)? {
+                let original = other.root().display().to_string();
+                return Ok(Some(CopyState::FromDirectory(original)));
+            }
+        }
+        Ok(None)
     }
 
     /// Gives a copy of a cluster's directory new ports, a new CA and a new ID. The identity is
@@ -789,6 +789,11 @@ fn port_of(address: &str) -> Option<u16> {
     address.rsplit_once(':')?.1.parse().ok()
 }
 
+/// A corrupt identity is an error, because a copy must not start with the identity of its original.
+fn holds_cluster(dir: &Dir, cluster_id: &str) -> Result<bool, Error> {
+    Ok(identity::read(&dir.identity())?.is_some_and(|it| it.cluster_id == cluster_id))
+}
+
 fn ports_of(config: &NodeConfig) -> Option<Ports> {
     let Listen {
         dynamo,
@@ -819,4 +824,18 @@ fn used_ports(config: &NodeConfig) -> Vec<u16> {
         .unwrap_or_default();
     used.extend(regions);
     used
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_with_a_corrupt_identity_may_be_the_original() {
+        let root = tempfile::tempdir().expect("directory");
+        let dir = Dir::create(root.path()).expect("created");
+        assert!(!holds_cluster(&dir, "c-1").expect("no identity"));
+        fs::write(dir.identity(), "{").expect("written");
+        assert!(holds_cluster(&dir, "c-1").is_err());
+    }
 }

@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::backoff::Backoff;
-use super::dir::{Dir, NodeDir, read_file, remove_if_exists, write_file};
+use super::dir::{Dir, NodeDir, read_json, remove_if_exists, write_file};
 use super::process::Process;
 use super::{Error, Options, identity, launch, log, node_config, ports, tls};
 
@@ -45,9 +45,9 @@ pub struct Proxies {
     started: BTreeMap<String, Started>,
 }
 
-/// Reads a proxy's configuration. A damaged one counts as missing, because it is only derived.
-fn read_config(proxy: &NodeDir) -> Option<CacheConfig> {
-    serde_json::from_str(&read_file(&proxy.config()).ok()??).ok()
+/// Reads a proxy's configuration, which is the only record of its ports.
+fn read_config(proxy: &NodeDir) -> Result<Option<CacheConfig>, Error> {
+    read_json(&proxy.config())
 }
 
 /// Returns the endpoints of the running proxies. `scheme` is that of the nodes.
@@ -59,7 +59,7 @@ pub fn endpoints(dir: &Dir, scheme: &str) -> Result<Vec<Endpoint>, Error> {
     for proxy in dir.proxy_dirs()? {
         // The lock cannot be tested here, because that could make a concurrent start fail.
         let is_running = Process::read(&proxy.pid())?.is_some_and(|process| process.is_alive());
-        let Some(CacheConfig { listen, .. }) = read_config(&proxy).filter(|_| is_running) else {
+        let Some(CacheConfig { listen, .. }) = read_config(&proxy)?.filter(|_| is_running) else {
             continue;
         };
         for (name, address) in [("cache", listen.dynamo), ("cache-grpc", listen.kv)] {
@@ -136,7 +136,7 @@ impl Proxies {
             if !tls::ensure_proxy(&self.dir, &identity.cluster_id, policy, &proxy)? {
                 return Ok(());
             }
-            let before = read_config(&proxy);
+            let before = read_config(&proxy)?;
             let listen = match &before {
                 Some(before) => before.listen,
                 None => self.choose_ports(index)?,
@@ -166,7 +166,7 @@ impl Proxies {
     /// Restarts the proxies that have exited, with their previous configuration.
     fn restart_exited(&mut self, report: &mut impl FnMut(String)) -> Result<(), Error> {
         for proxy in self.dir.proxy_dirs()? {
-            if let Some(config) = read_config(&proxy)
+            if let Some(config) = read_config(&proxy)?
                 && !launch::is_locked(&proxy)?
             {
                 self.start(&proxy, &config, report)?;
@@ -247,8 +247,7 @@ impl Proxies {
     fn seeds(&self) -> Result<Vec<String>, Error> {
         let mut seeds = Vec::new();
         for node in self.dir.node_dirs()? {
-            // The cluster's own reconcile reports a damaged file.
-            let config = node_config::read(&node.config()).ok().flatten();
+            let config = node_config::read(&node.config())?;
             seeds.extend(config.map(|config| config.advertise.peer));
         }
         Ok(seeds)
@@ -280,7 +279,7 @@ impl Proxies {
         let mut taken = BTreeSet::new();
         for dir in self.options.siblings.iter().chain([&self.dir]) {
             for node in dir.node_dirs()? {
-                let config = node_config::read(&node.config()).ok().flatten();
+                let config = node_config::read(&node.config())?;
                 let addresses = config.into_iter().flat_map(|config| {
                     let listen = config.listen;
                     let all = [listen.dynamo, listen.kv, listen.peer, listen.metrics];
@@ -313,10 +312,25 @@ impl Proxies {
 /// Fails if the directory cannot be read.
 fn ports_of(dir: &Dir) -> Result<Vec<u16>, Error> {
     let proxies = dir.proxy_dirs()?;
-    let listens = proxies
-        .iter()
-        .filter_map(read_config)
-        .map(|config| config.listen);
+    let configs: Result<Vec<_>, _> = proxies.iter().map(read_config).collect();
+    let listens = configs?.into_iter().flatten().map(|config| config.listen);
     let addresses = listens.flat_map(|listen| [listen.dynamo, listen.kv, listen.metrics]);
     Ok(addresses.map(|address| address.port()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ports_of_a_corrupt_configuration_do_not_count_as_free() {
+        let root = tempfile::tempdir().expect("directory");
+        let dir = Dir::create(root.path()).expect("created");
+        let proxy = dir.proxy("cache-1");
+        std::fs::create_dir_all(proxy.root()).expect("created");
+        std::fs::write(proxy.key(), "").expect("written");
+        std::fs::write(proxy.config(), "{").expect("written");
+        let error = ports_of(&dir).expect_err("corrupt").to_string();
+        assert!(error.contains("is corrupt (move it away"), "{error}");
+    }
 }

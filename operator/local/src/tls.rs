@@ -1,8 +1,8 @@
 //! Stores the certificates of a local cluster in files. [`kv_operator_core::platform::pki`]
 //! generates them.
 //!
-//! `authorities.json` lists the CAs ([`Authorities`]). `ca.crt`, which the nodes read, and `ca.key`
-//! are derived from it. A directory that predates CA rotation has only those two files.
+//! `authorities.json` lists the CAs ([`Authorities`]). `ca.crt`, which the nodes read, is derived
+//! from it.
 
 use std::path::{Path, PathBuf};
 
@@ -54,22 +54,17 @@ fn authorities_path(dir: &Dir) -> PathBuf {
     dir.tls().join("authorities.json")
 }
 
-fn ca_key_path(dir: &Dir) -> PathBuf {
-    dir.tls().join("ca.key")
-}
-
 /// Returns the paths of all TLS files except those of the nodes.
-pub(super) fn files(dir: &Dir) -> [PathBuf; 5] {
+pub(super) fn files(dir: &Dir) -> [PathBuf; 4] {
     let TlsPaths { ca, cert, key } = operator_paths(dir);
-    [ca, cert, key, ca_key_path(dir), authorities_path(dir)]
+    [ca, cert, key, authorities_path(dir)]
 }
 
 /// Reads the CAs. Returns `None` if there are none.
 pub(super) fn read(dir: &Dir) -> Result<Option<Authorities>, Error> {
     let path = authorities_path(dir);
     let Some(text) = read_file(&path)? else {
-        let current = read_pair(&ca_path(dir), &ca_key_path(dir))?;
-        return Ok(current.map(Authorities::of));
+        return Ok(None);
     };
     let corrupt = |source| Error::Corrupt {
         path: path.clone(),
@@ -104,7 +99,6 @@ fn store(dir: &Dir, authorities: &Authorities) -> Result<(), Error> {
 }
 
 fn publish(dir: &Dir, authorities: &Authorities) -> Result<(), Error> {
-    write_if_changed(&ca_key_path(dir), &authorities.current.key)?;
     write_if_changed(&ca_path(dir), &authorities.bundle())
 }
 
@@ -264,7 +258,7 @@ pub fn apply_step<'a>(
     if after != authorities {
         store(dir, &after)?;
     }
-    // An earlier operator may have died between storing and publishing.
+    // The operator may have died between storing and publishing.
     publish(dir, &after)?;
     let issuer = Issuer::new(after, cluster_id, policy);
     match step {
@@ -294,11 +288,7 @@ mod tests {
             first,
             [read(&ca_path(&dir)), read(&node.cert()), read(&node.key())]
         );
-        for key in [
-            node.key(),
-            operator_paths(&dir).key,
-            dir.tls().join("ca.key"),
-        ] {
+        for key in [node.key(), operator_paths(&dir).key, authorities_path(&dir)] {
             let mode = std::fs::metadata(&key)
                 .expect("exists")
                 .permissions()
@@ -331,8 +321,6 @@ mod tests {
         let policy = Policy::default();
         let nodes = || [(1, "rides-1", dir.node("rides-1"))].into_iter();
         ensure_all(&dir, "c-1", &policy, nodes()).expect("created");
-        // Simulate a directory that predates CA rotation.
-        std::fs::remove_file(authorities_path(&dir)).expect("removed");
         let first = trust(&dir).expect("read").expect("exists");
         assert_eq!(first.operator_issuer, first.current.fingerprint);
 
@@ -362,7 +350,5 @@ mod tests {
         step(&RotationStep::DropOld);
         let last = trust(&dir).expect("read").expect("exists");
         assert_eq!((last.current.fingerprint, last.next), (next, None));
-        let ca = read_pair(&ca_path(&dir), &ca_key_path(&dir)).expect("read");
-        assert!(pki::key_matches(&ca.expect("exists")));
     }
 }

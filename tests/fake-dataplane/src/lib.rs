@@ -14,19 +14,19 @@ use kv_operator_core::admin_client::Call;
 use kv_operator_core::plan::tokens;
 use kv_proto::admin::{
     AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, DrainNodeRequest,
-    GetClusterResponse, Node, RestartLock, Settings,
+    GetClusterResponse, MembershipState, Node, RestartLock, Settings,
 };
-use kv_ring::{NodeId, Ring, Token};
+use kv_ring::{MemberState, NodeId, Ring, Token};
 use serde::{Deserialize, Serialize};
 
 /// A node's record in the cluster metadata.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Peer {
     pub name: String,
     pub zone: String,
     pub host: String,
     pub weight: u32,
-    pub state: String,
+    pub state: MemberState,
     pub tokens: Vec<String>,
     pub incarnation: u64,
     pub lost: bool,
@@ -90,7 +90,7 @@ impl Model {
                 zone: node.zone.clone(),
                 host: node.host.clone(),
                 weight: node.weight,
-                state: "Up".into(),
+                state: MemberState::Up,
                 tokens: node.tokens.clone(),
                 incarnation: 1,
                 addresses: [
@@ -98,7 +98,9 @@ impl Model {
                     node.dynamo_address.clone(),
                     node.kv_address.clone(),
                 ],
-                ..Peer::default()
+                lost: false,
+                down_since_ms: 0,
+                overdue: false,
             };
             self.nodes.insert(node.id, peer);
         }
@@ -149,7 +151,7 @@ impl Model {
                 zone: peer.zone.clone(),
                 host: peer.host.clone(),
                 weight: peer.weight,
-                state: peer.state.clone(),
+                state: reported(peer.state).into(),
                 tokens: peer.tokens.clone(),
                 incarnation: peer.incarnation,
                 failed: peer.lost,
@@ -235,8 +237,15 @@ impl Model {
                     let peer = Peer {
                         name: request.object_name,
                         weight: 1,
-                        state: "Joining".into(),
-                        ..Peer::default()
+                        state: MemberState::Joining,
+                        zone: String::new(),
+                        host: String::new(),
+                        tokens: Vec::new(),
+                        incarnation: 0,
+                        lost: false,
+                        down_since_ms: 0,
+                        overdue: false,
+                        addresses: Default::default(),
                     };
                     self.nodes.insert(id, peer);
                 }
@@ -247,7 +256,7 @@ impl Model {
                     .nodes
                     .get_mut(&node.id)
                     .ok_or_else(|| rejected("no such node"))?;
-                if peer.state == "Removed" {
+                if peer.state == MemberState::Removed {
                     return Err(rejected("the node is removed"));
                 }
                 (peer.zone, peer.host, peer.weight) = (node.zone, node.host, node.weight);
@@ -280,10 +289,10 @@ impl Model {
                 }
                 let peer = self.nodes.get_mut(&id).expect("a member");
                 // The call may be delayed, and a concurrent call may have undone the drain.
-                if peer.state == "Up" || peer.state == "Down" {
+                if peer.state == MemberState::Up || peer.state == MemberState::Down {
                     return Err(rejected("the node is not draining"));
                 }
-                peer.state = "Removed".into();
+                peer.state = MemberState::Removed;
                 self.epoch += 1;
             }
             Call::Configure(request) => {
@@ -331,7 +340,7 @@ impl Model {
     /// operator wants it back, that operator starts it again.
     pub fn is_done(&self, id: u64) -> bool {
         let peer = self.nodes.get(&id);
-        peer.is_some_and(|peer| peer.state != "Joining" && peer.tokens.is_empty())
+        peer.is_some_and(|peer| peer.state != MemberState::Joining && peer.tokens.is_empty())
             && self.parts.iter().all(|part| !part.members.contains(&id))
     }
 
@@ -339,7 +348,7 @@ impl Model {
     fn is_missed(&self, id: u64) -> bool {
         let is_surviving = |id: &&u64| {
             let peer = self.nodes.get(id);
-            peer.is_some_and(|peer| !peer.lost && peer.state != "Removed")
+            peer.is_some_and(|peer| !peer.lost && peer.state != MemberState::Removed)
         };
         self.parts.iter().any(|part| {
             let left = part.members.iter().filter(is_surviving).count();
@@ -351,7 +360,7 @@ impl Model {
     fn loses_zone(&self, id: u64) -> bool {
         let zones = |except: Option<u64>| {
             let stays = |other: &u64, peer: &Peer| {
-                *other == id || peer.state == "Up" || peer.state == "Down"
+                *other == id || peer.state == MemberState::Up || peer.state == MemberState::Down
             };
             let nodes = { self.nodes.iter() }
                 .filter(|(other, peer)| Some(**other) != except && stays(other, peer));
@@ -376,12 +385,12 @@ impl Model {
             .count();
         let replica_count = self.replication_factor as usize;
         let peer = self.nodes.get_mut(&id).expect("a member");
-        if peer.state == "Removed" || (undo && peer.lost) {
+        if peer.state == MemberState::Removed || (undo && peer.lost) {
             return Err(rejected("the node is removed or marked as failed"));
         }
         if undo {
-            if peer.state == "Draining" {
-                peer.state = "Up".into();
+            if peer.state == MemberState::Draining {
+                peer.state = MemberState::Up;
             }
         } else {
             if holds_data(peer) && others < replica_count {
@@ -392,7 +401,7 @@ impl Model {
             if holds_data(peer) && loses_zone {
                 return Err(rejected("replicas would share a zone"));
             }
-            peer.state = "Draining".into();
+            peer.state = MemberState::Draining;
             peer.lost |= failed;
         }
         self.epoch += 1;
@@ -446,7 +455,8 @@ impl Model {
     pub fn register(&mut self, id: u64) {
         let is_missed = self.is_missed(id);
         let peer = self.nodes.get_mut(&id);
-        if let Some(peer) = peer.filter(|peer| peer.state != "Removed" && (!peer.lost || is_missed))
+        if let Some(peer) =
+            peer.filter(|peer| peer.state != MemberState::Removed && (!peer.lost || is_missed))
         {
             peer.incarnation += 1;
             peer.lost = false;
@@ -461,13 +471,15 @@ impl Model {
             set => set,
         };
         let peer = self.nodes.get_mut(&id);
-        if let Some(peer) = peer.filter(|peer| peer.incarnation > 0 && peer.state != "Removed") {
+        if let Some(peer) =
+            peer.filter(|peer| peer.incarnation > 0 && peer.state != MemberState::Removed)
+        {
             if peer.down_since_ms == 0 {
                 peer.down_since_ms = now_ms;
             }
             peer.overdue = now_ms >= peer.down_since_ms + repair_after;
-            if peer.state == "Up" {
-                peer.state = "Down".into();
+            if peer.state == MemberState::Up {
+                peer.state = MemberState::Down;
             }
         }
     }
@@ -479,8 +491,10 @@ impl Model {
             if peer.incarnation == 0 && !peer.addresses[0].is_empty() {
                 peer.incarnation = 1;
             }
-            if peer.incarnation > 0 && (peer.state == "Down" || peer.state == "Joining") {
-                peer.state = "Up".into();
+            if peer.incarnation > 0
+                && (peer.state == MemberState::Down || peer.state == MemberState::Joining)
+            {
+                peer.state = MemberState::Up;
             }
         }
     }
@@ -534,24 +548,28 @@ impl Model {
 }
 
 fn holds_data(peer: &Peer) -> bool {
-    !peer.tokens.is_empty() && peer.state != "Draining" && peer.state != "Removed"
+    !peer.tokens.is_empty()
+        && peer.state != MemberState::Draining
+        && peer.state != MemberState::Removed
+}
+
+fn reported(state: MemberState) -> MembershipState {
+    match state {
+        MemberState::Joining => MembershipState::Joining,
+        MemberState::Up => MembershipState::Up,
+        MemberState::Draining => MembershipState::Draining,
+        MemberState::Down => MembershipState::Down,
+        MemberState::Removed => MembershipState::Removed,
+    }
 }
 
 fn member(id: u64, peer: &Peer) -> kv_ring::Member {
-    use kv_ring::MemberState::{Down, Draining, Joining, Removed, Up};
-    let state = match peer.state.as_str() {
-        "Joining" => Joining,
-        "Draining" => Draining,
-        "Down" => Down,
-        "Removed" => Removed,
-        _ => Up,
-    };
     kv_ring::Member {
         id: NodeId(id),
         zone: peer.zone.as_str().into(),
         host: peer.host.as_str().into(),
         weight: peer.weight.max(1),
-        state,
+        state: peer.state,
         tokens: peer
             .tokens
             .iter()

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_proto::admin::{
-    GetRegionsResponse, RegionPeer, RegionSettings, RegionStatus, RegionTable, RemoveRegionRequest,
+    GetRegionsResponse, RegionPeer, RegionSettings, RegionState, RegionStatus, RegionTable,
+    RemoveRegionRequest,
 };
 use serde::{Deserialize, Serialize};
 
@@ -79,9 +80,9 @@ impl Regions {
         };
         let status = |name: &String| {
             let (state, error) = if self.down.contains(name) {
-                ("Down", "connection refused")
+                (RegionState::Down, "connection refused")
             } else {
-                ("Up", "")
+                (RegionState::Up, "")
             };
             let table = self.members.contains(name).then(|| RegionTable {
                 name: "rides".into(),

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use kv_access::Role;
 use kv_access::config::User;
+use kv_proto::admin::TableOperation;
 use kv_proto::kv::*;
 use tonic::{Code, Request, Status};
 
@@ -26,7 +27,7 @@ async fn start_for(users: Vec<User>) -> Server {
             {"Key": "ringkv:n", "Value": "1"},
         ],
     });
-    let (status, body) = control_table(&server, ACCOUNT, "CreateTable", &new).await;
+    let (status, body) = control_table(&server, ACCOUNT, TableOperation::CreateTable, &new).await;
     assert_eq!(status, 200, "{body}");
     wait_active(&server, &serde_json::json!({"TableName": "carts"})).await;
     server
@@ -212,7 +213,8 @@ async fn a_key_with_the_name_of_the_operator_obeys_policies() {
     let deny = serde_json::json!({"Effect": "Deny", "Principal": "*", "Action": "dynamodb:PutItem", "Resource": arn});
     let policy = serde_json::json!({"Version": "2012-10-17", "Statement": [deny]}).to_string();
     let body = serde_json::json!({"ResourceArn": arn, "Policy": policy});
-    let (status, reply) = control_table(&server, ACCOUNT, "PutResourcePolicy", &body).await;
+    let (status, reply) =
+        control_table(&server, ACCOUNT, TableOperation::PutResourcePolicy, &body).await;
     assert_eq!(status, 200, "{reply}");
     let denied = server.kv.put(request()).await;
     assert_eq!(denied.expect_err("denied").code(), Code::PermissionDenied);

@@ -1,7 +1,7 @@
 //! The operator's table requests, which use the DynamoDB API on the tables that clients see.
 
-use kv_node::admin::{Control, ControlError};
-use kv_proto::admin::ControlTableRequest;
+use kv_node::admin::Control;
+use kv_proto::admin::{ControlTableRequest, TableOperation};
 use kv_proto::kv::GetRequest;
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::support::{Server, key};
 
 pub const ACCOUNT: &str = "000000000000";
 
-fn request(account: &str, operation: &str, body: &Value) -> ControlTableRequest {
+fn request(account: &str, operation: TableOperation, body: &Value) -> ControlTableRequest {
     ControlTableRequest {
         account: account.into(),
         operation: operation.into(),
@@ -20,7 +20,7 @@ fn request(account: &str, operation: &str, body: &Value) -> ControlTableRequest 
 pub async fn control_table(
     server: &Server,
     account: &str,
-    operation: &str,
+    operation: TableOperation,
     body: &Value,
 ) -> (u32, Value) {
     let request = request(account, operation, body);
@@ -37,7 +37,8 @@ pub async fn control_table(
 pub async fn wait_active(server: &Server, name: &Value) -> Value {
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
     loop {
-        let (status, found) = control_table(server, ACCOUNT, "DescribeTable", name).await;
+        let (status, found) =
+            control_table(server, ACCOUNT, TableOperation::DescribeTable, name).await;
         if status == 200 && found["Table"]["TableStatus"] == "ACTIVE" {
             return found["Table"].clone();
         }
@@ -63,16 +64,17 @@ async fn the_operator_and_clients_see_the_same_tables() {
         "DeletionProtectionEnabled": false,
         "Tags": [tag],
     });
-    let (status, _) = control_table(&server, ACCOUNT, "CreateTable", &new).await;
+    let (status, _) = control_table(&server, ACCOUNT, TableOperation::CreateTable, &new).await;
     assert_eq!(status, 200);
-    let (status, again) = control_table(&server, ACCOUNT, "CreateTable", &new).await;
+    let (status, again) = control_table(&server, ACCOUNT, TableOperation::CreateTable, &new).await;
     assert_eq!(status, 400);
     let kind = again["__type"].as_str().unwrap_or_default();
     assert!(kind.ends_with("#ResourceInUseException"), "{again}");
     let name = json!({"TableName": "orders"});
     let created = wait_active(&server, &name).await;
     let arn = json!({"ResourceArn": created["TableArn"]});
-    let (status, tagged) = control_table(&server, ACCOUNT, "ListTagsOfResource", &arn).await;
+    let (status, tagged) =
+        control_table(&server, ACCOUNT, TableOperation::ListTagsOfResource, &arn).await;
     assert_eq!((status, &tagged["Tags"][0]), (200, &tag));
     let read = GetRequest {
         table: "orders".into(),
@@ -81,29 +83,18 @@ async fn the_operator_and_clients_see_the_same_tables() {
     };
     server.kv.get(read).await.expect("a client sees it");
 
-    let (status, elsewhere) = control_table(&server, "123456789012", "DescribeTable", &name).await;
+    let (status, elsewhere) = control_table(
+        &server,
+        "123456789012",
+        TableOperation::DescribeTable,
+        &name,
+    )
+    .await;
     assert_eq!(status, 400);
     let kind = elsewhere["__type"].as_str().unwrap_or_default();
     assert!(kind.ends_with("#ResourceNotFoundException"), "{elsewhere}");
-    let (status, _) = control_table(&server, ACCOUNT, "DeleteTable", &name).await;
+    let (status, _) = control_table(&server, ACCOUNT, TableOperation::DeleteTable, &name).await;
     assert_eq!(status, 200);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_operator_cannot_access_items() {
-    let server = Server::start(&[]).await;
-    let scan = request(ACCOUNT, "Scan", &json!({"TableName": "hash"}));
-    let error = server.control.control_table(scan).await;
-    assert!(
-        matches!(
-            error,
-            Err(ControlError::Invalid {
-                field: "operation",
-                ..
-            })
-        ),
-        "{error:?}"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -115,11 +106,12 @@ async fn a_policy_that_denies_everything_does_not_lock_the_operator_out() {
     let policy = json!({"Version": "2012-10-17", "Statement": [deny]}).to_string();
     let put =
         json!({"ResourceArn": arn, "Policy": policy, "ConfirmRemoveSelfResourceAccess": true});
-    let (status, reply) = control_table(&server, ACCOUNT, "PutResourcePolicy", &put).await;
+    let (status, reply) =
+        control_table(&server, ACCOUNT, TableOperation::PutResourcePolicy, &put).await;
     assert_eq!(status, 200, "{reply}");
 
     wait_active(&server, &name).await;
     let tag = json!({"ResourceArn": arn, "Tags": [{"Key": "team", "Value": "rides"}]});
-    let (status, reply) = control_table(&server, ACCOUNT, "TagResource", &tag).await;
+    let (status, reply) = control_table(&server, ACCOUNT, TableOperation::TagResource, &tag).await;
     assert_eq!(status, 200, "{reply}");
 }

@@ -5,7 +5,7 @@ use kv_operator_core::admin_client::AdminClients;
 use kv_operator_core::model::operations::OperationRequests;
 use kv_operator_core::model::{Cluster, ClusterView, Inventory};
 use kv_operator_core::plan::PlanInput;
-use kv_proto::admin::Node;
+use kv_proto::admin::{MembershipState, Node};
 use kv_ring::NodeId;
 
 use super::Error;
@@ -84,7 +84,7 @@ impl ObservedCluster {
     /// Returns the nodes in the cluster metadata that have not been removed.
     pub fn members(&self) -> impl Iterator<Item = &Node> {
         let nodes = self.view.cluster.iter().flat_map(|known| &known.nodes);
-        nodes.filter(|node| node.state != "Removed")
+        nodes.filter(|node| node.state() != MembershipState::Removed)
     }
 
     /// Finds a node by its name or ID.
@@ -172,7 +172,7 @@ pub mod example {
             zone: zone.into(),
             host: format!("host-{id}"),
             weight: 1,
-            state: "Up".into(),
+            state: MembershipState::Up.into(),
             tokens: vec![token.to_string()],
             incarnation: 1,
             ..Node::default()

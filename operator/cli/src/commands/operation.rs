@@ -7,10 +7,10 @@ use kv_crd::condition::{ConditionType, holds};
 use kv_crd::{KvCluster, NodeState, STATUS_NODES_MAX};
 use kv_operator_core::model::operations::OperationRequests;
 use kv_operator_core::model::validate::validate;
-use kv_operator_core::model::{Cluster, Defaults, Disk, NodeObject, Phase};
+use kv_operator_core::model::{Action, Cluster, Defaults, Disk, NodeObject, Phase};
 use kv_operator_core::plan::{Plan, Step, plan};
 use kv_operator_core::plural::plural;
-use kv_proto::admin::Node;
+use kv_proto::admin::{MembershipState, Node};
 use kv_ring::NodeId;
 
 use super::{Error, ObservedCluster};
@@ -243,7 +243,12 @@ fn drain_wait_suffix(
     after.drain.insert(node.id);
     let without = plan(&cluster.world(spec, &before));
     let with = plan(&cluster.world(spec, &after));
-    let adds_node = |step: &Step| matches!(step, Step::Reserve { .. } | Step::Prepare { .. });
+    let adds_node = |step: &Step| {
+        matches!(
+            step,
+            Step::Reserve { .. } | Step::Platform(Action::Prepare { .. })
+        )
+    };
     if with.joining.is_empty()
         && !with.steps.iter().any(adds_node)
         && let Some(reason) = drain_obstacle(cluster, spec, &after, &with, node)
@@ -271,7 +276,8 @@ fn drain_obstacle(
     plan: &Plan,
     node: &Node,
 ) -> Option<String> {
-    let holds_data = |other: &Node| !other.tokens.is_empty() && other.state != "Draining";
+    let holds_data =
+        |other: &Node| !other.tokens.is_empty() && other.state() != MembershipState::Draining;
     let stays = |other: &&Node| {
         holds_data(other)
             && !operations.drain.contains(&other.id)

@@ -4,7 +4,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use kv_crd::KvCluster;
+use kv_crd::{KvCluster, PeerState};
+use kv_operator_core::model::regions::peer_state;
 use kv_operator_core::platform::trust_secret::Export;
 use kv_proto::admin::{GetRegionsResponse, RegionStatus, RemoveRegionRequest};
 use serde::Serialize;
@@ -30,7 +31,7 @@ struct Listing {
 #[serde(rename_all = "camelCase")]
 struct Row {
     name: String,
-    state: String,
+    state: PeerState,
     tables: u64,
     lag_ms: u64,
     backlog_bytes: u64,
@@ -148,13 +149,14 @@ fn rows(object: &KvCluster, known: GetRegionsResponse) -> Vec<Row> {
     let row = |peer: RegionStatus| {
         let config = stored.iter().find(|config| config.name == peer.name);
         let config = config.cloned().unwrap_or_default();
+        let state = peer_state(&peer);
         // The status may be older than the report, so its message must be about the same state.
-        let written = { status.clone() }.find(|it| it.name == peer.name && it.state == peer.state);
+        let written = { status.clone() }.find(|it| it.name == peer.name && it.state == state);
         let error = (!peer.error.is_empty()).then_some(peer.error);
         Row {
             message: written.and_then(|it| it.message.clone()).or(error),
             name: peer.name,
-            state: peer.state,
+            state,
             tables: peer.table_count,
             lag_ms: peer.lag_ms,
             backlog_bytes: peer.backlog_bytes,
@@ -168,7 +170,7 @@ fn rows(object: &KvCluster, known: GetRegionsResponse) -> Vec<Row> {
     let missing = status.filter(|peer| stored.iter().all(|config| config.name != peer.name));
     rows.extend(missing.map(|peer| Row {
         name: peer.name.clone(),
-        state: "Unconfigured".to_owned(),
+        state: PeerState::Unconfigured,
         message: peer.message.clone(),
         ..Row::default()
     }));
@@ -193,7 +195,7 @@ fn table(listing: &Listing) -> String {
         };
         [
             peer.name.clone(),
-            peer.state.clone(),
+            peer.state.to_string(),
             peer.tables.to_string(),
             duration(peer.lag_ms),
             size(peer.backlog_bytes),
@@ -226,23 +228,27 @@ fn duration(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use kv_crd::{KvClusterSpec, KvClusterStatus, PeerStatus};
-    use kv_proto::admin::{RegionPeer, RegionSettings};
+    use kv_proto::admin::{RegionPeer, RegionSettings, RegionState};
 
     use super::*;
 
     #[test]
     fn lists_reported_and_unconfigured_peers_with_their_problems() {
-        let written = |name: &str, state: &str, message: &str| PeerStatus {
+        let written = |name: &str, state: PeerState, message: &str| PeerStatus {
             name: name.into(),
-            state: state.into(),
+            state,
             message: Some(message.into()),
             ..PeerStatus::default()
         };
         let mut object = KvCluster::new("rides", KvClusterSpec::default());
         object.status = Some(KvClusterStatus {
             regions: vec![
-                written("north", "Unconfigured", "the Secret does not exist"),
-                written("west", "Connecting", "an outdated message"),
+                written(
+                    "north",
+                    PeerState::Unconfigured,
+                    "the Secret does not exist",
+                ),
+                written("west", PeerState::Connecting, "an outdated message"),
             ],
             ..KvClusterStatus::default()
         });
@@ -257,7 +263,7 @@ mod tests {
             }),
             peers: vec![RegionStatus {
                 name: "west".into(),
-                state: "Down".into(),
+                state: RegionState::Down.into(),
                 error: "connection refused".into(),
                 table_count: 2,
                 lag_ms: 61_500,

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use kv_operator_core::admin_client;
-use kv_proto::admin::{GetTopRequest, SplitRequest, TopPartition};
+use kv_proto::admin::{GetTopRequest, SplitRequest, TopKind, TopPartition};
 
 use super::{Error, ObservedCluster};
 
@@ -41,7 +41,7 @@ pub async fn split(cluster: &mut ObservedCluster, target: SplitTarget) -> Result
     let failed = |error: admin_client::Error| Error::request(&action, &error);
     if at.is_none() {
         let request = GetTopRequest {
-            kind: "partitions".to_owned(),
+            kind: TopKind::Partitions.into(),
             limit: PARTITIONS_MAX,
             table: table.clone(),
             account: account.clone(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kv_operator_core::error_chain::chain;
 use kv_proto::admin::{
-    CapacityRate, GetTopRequest, GetTopResponse, HotKey, TopNode, TopPartition, TopTable,
+    CapacityRate, GetTopRequest, GetTopResponse, HotKey, TopKind, TopNode, TopPartition, TopTable,
 };
 use serde_json::json;
 
@@ -89,14 +89,14 @@ async fn query(
     limit: u32,
     format: Format,
 ) -> Result<String, Error> {
-    let name = match kind {
-        Kind::Partitions => "partitions",
-        Kind::Keys => "keys",
-        Kind::Nodes => "nodes",
-        Kind::Tables => "tables",
+    let (requested, name) = match kind {
+        Kind::Partitions => (TopKind::Partitions, "partitions"),
+        Kind::Keys => (TopKind::Keys, "keys"),
+        Kind::Nodes => (TopKind::Nodes, "nodes"),
+        Kind::Tables => (TopKind::Tables, "tables"),
     };
     let request = GetTopRequest {
-        kind: name.to_owned(),
+        kind: requested.into(),
         limit,
         ..GetTopRequest::default()
     };

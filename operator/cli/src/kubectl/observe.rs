@@ -14,7 +14,7 @@ use kv_operator_core::error_chain::chain;
 use kv_operator_core::metrics::Metrics;
 use kv_operator_core::model::validate::validate;
 use kv_operator_core::model::{Inventory, NodeObject, Phase};
-use kv_operator_core::platform::kubernetes::api::{Kind, Reader};
+use kv_operator_core::platform::kubernetes::api::{ApiObject, Reader};
 use kv_operator_core::platform::kubernetes::desired::{Desired, NodeDefaults};
 use kv_operator_core::platform::kubernetes::identity::IdentitySecret;
 use kv_operator_core::platform::kubernetes::{Cache, Caches, DEFAULTS, Observer, names, pod_state};
@@ -121,7 +121,7 @@ pub async fn identity_of_any_owner(server: &Server, name: &str) -> Result<Identi
 }
 
 /// Lists the objects of one kind that belong to the cluster.
-pub async fn list_owned<K: Kind>(
+pub async fn list_owned<K: ApiObject>(
     server: &Server,
     resource: &str,
     cluster: &str,

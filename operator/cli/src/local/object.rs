@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kv_crd::{KvCluster, KvClusterStatus};
 use kv_local::Error;
-use kv_local::dir::{Dir, read_file, write_file};
+use kv_local::dir::{Dir, read_json, write_file};
 
 /// Stores the `KvCluster` of one directory.
 #[derive(Debug)]
@@ -20,13 +20,7 @@ impl Store {
     /// # Errors
     /// Fails if the file is unreadable or corrupt.
     pub fn open(dir: Dir) -> Result<Self, Error> {
-        let path = dir.status();
-        let object = match read_file(&path)? {
-            Some(text) => Some(
-                serde_json::from_str(&text).map_err(|source| Error::Corrupt { path, source })?,
-            ),
-            None => None,
-        };
+        let object = read_json(&dir.status())?;
         Ok(Self { dir, object })
     }
 

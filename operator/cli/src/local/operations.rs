@@ -5,7 +5,7 @@ use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
 
 use kv_local::Error;
-use kv_local::dir::{Dir, read_file, write_file};
+use kv_local::dir::{Dir, read_json, write_file};
 use kv_operator_core::model::operations::OperationRequests;
 use rustix::fs::FlockOperation;
 
@@ -14,11 +14,7 @@ use rustix::fs::FlockOperation;
 /// # Errors
 /// Fails if the file is unreadable or corrupt.
 pub fn read(dir: &Dir) -> Result<OperationRequests, Error> {
-    let path = dir.operations();
-    match read_file(&path)? {
-        Some(text) => serde_json::from_str(&text).map_err(|source| Error::Corrupt { path, source }),
-        None => Ok(OperationRequests::default()),
-    }
+    Ok(read_json(&dir.operations())?.unwrap_or_default())
 }
 
 /// Updates the operation requests under an exclusive lock.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use kv_crd::condition::{self, ConditionType};
-use kv_crd::{KvClusterStatus, NodeState};
+use kv_crd::{KvClusterStatus, NodeState, PeerState};
 use kv_local::dir::Dir;
 use kv_local::{Event, log};
 use kv_operator_core::model::event::{self as action, Kind};
@@ -197,7 +197,11 @@ impl Terminal {
                 | NodeState::Unknown => {}
             }
         }
-        for peer in after.regions.iter().filter(|peer| peer.state == "Up") {
+        for peer in after
+            .regions
+            .iter()
+            .filter(|peer| peer.state == PeerState::Up)
+        {
             let mut before = before.regions.iter();
             if !before.any(|was| was.name == peer.name && was.state == peer.state) {
                 self.print_line(&format!("connected to region {}", peer.name));
@@ -300,8 +304,11 @@ impl Terminal {
                 it.from.to_string()
             };
             bar.set_message(format!(
-                "{} {} {from} -> {} {}",
-                it.table, it.group, it.to, it.step
+                "{} {} {from} -> {} {:?}",
+                it.table,
+                it.group,
+                it.to,
+                it.step()
             ));
         }
     }

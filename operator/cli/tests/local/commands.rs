@@ -195,7 +195,7 @@ fn fatal_errors_print_one_line_and_set_the_exit_status() {
     fs::create_dir(cluster.dir()).expect("created");
     let identity =
         |text: &str| fs::write(cluster.dir().join("cluster.json"), text).expect("written");
-    identity("{\"format\": 1, \"clusterId\": \"c\", \"name\": \"walks\", \"isFormed\": true}");
+    identity(r#"{"format":1,"clusterId":"c","name":"walks","isFormed":true,"initialMembers":[1]}"#);
     let (code, text) = run(&|_| {});
     assert!(
         code == Some(78) && text.contains("holds cluster \"walks\", not \"rides\""),

@@ -3,7 +3,9 @@
 use kv_crd::table_settings::{
     Distance, Encryption, IndexStatus, ProjectionType, StreamView, TableClass, Throughput,
 };
-use kv_crd::{KeyType, TableBilling, TableKey};
+use kv_crd::{KeyType, TableBilling, TableKey, TableState};
+use kv_proto::admin::TableOperation;
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::model::table::{DeclaredSettings, Index, IndexKind, IndexSchema, ObservedSettings};
@@ -161,8 +163,12 @@ fn observed_index(table: &Value, member: &str, index: &Value) -> (Index, IndexSt
     let status = IndexStatus {
         name: name.clone(),
         arn: text(&index["IndexArn"]).unwrap_or_default(),
-        // A local index has no status of its own.
-        status: text(&index["IndexStatus"]).unwrap_or_else(|| "ACTIVE".to_owned()),
+        status: match index.get("IndexStatus") {
+            // A local index has no status of its own.
+            None => TableState::Active,
+            // The planner waits for an index whose status is unknown.
+            Some(status) => TableState::deserialize(status).unwrap_or(TableState::Updating),
+        },
     };
     let included = list(&index["Projection"]["NonKeyAttributes"]).iter();
     let index = Index {
@@ -292,7 +298,7 @@ pub(super) fn request(
     name: &str,
     found: &ObservedTable,
     change: &SettingChange,
-) -> (&'static str, Value) {
+) -> (TableOperation, Value) {
     let mut body = json!({"TableName": name});
     let updates = |index: &Index| match index.schema.kind {
         IndexKind::Vector { .. } => "VectorIndexUpdates",
@@ -305,24 +311,27 @@ pub(super) fn request(
                 .map(|(key, value)| json!({"Key": key, "Value": value}));
             let tags: Vec<Value> = tags.collect();
             return (
-                "TagResource",
+                TableOperation::TagResource,
                 json!({"ResourceArn": found.arn, "Tags": tags}),
             );
         }
         SettingChange::Untag(keys) => {
             return (
-                "UntagResource",
+                TableOperation::UntagResource,
                 json!({"ResourceArn": found.arn, "TagKeys": keys}),
             );
         }
         SettingChange::Policy(Some(policy)) => {
             return (
-                "PutResourcePolicy",
+                TableOperation::PutResourcePolicy,
                 json!({"ResourceArn": found.arn, "Policy": policy}),
             );
         }
         SettingChange::Policy(None) => {
-            return ("DeleteResourcePolicy", json!({"ResourceArn": found.arn}));
+            return (
+                TableOperation::DeleteResourcePolicy,
+                json!({"ResourceArn": found.arn}),
+            );
         }
         SettingChange::Stream(view) => body["StreamSpecification"] = stream(*view),
         SettingChange::CreateIndex(index) => {
@@ -349,7 +358,7 @@ pub(super) fn request(
         SettingChange::Class(class) => body["TableClass"] = json!(code(&CLASSES, class)),
         SettingChange::Encryption(wanted) => body["SSESpecification"] = encryption(wanted),
     }
-    ("UpdateTable", body)
+    (TableOperation::UpdateTable, body)
 }
 
 /// Sets units of a global index, or else of the table, in an `UpdateTable` request.

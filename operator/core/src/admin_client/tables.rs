@@ -3,16 +3,16 @@
 use kv_crd::table_settings_rules::OWNER_TAG;
 use kv_crd::{
     AutoScaling, BillingMode, KeyType, PointInTimeRecovery, ReplicaStatus, ScalingPolicy,
-    TableBilling, TableKey, TableKeys, TableReplication,
+    TableBilling, TableKey, TableKeys, TableReplication, TableState,
 };
-use kv_proto::admin::{self, ControlTableRequest, ControlTableResponse};
+use kv_proto::admin::{self, ControlTableRequest, ControlTableResponse, TableOperation};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{AdminClients, client, table_settings};
 use crate::model::table::ObservedSettings;
-use crate::plan::table::{Change, Declared, ObservedTable, State};
+use crate::plan::table::{Change, Declared, ObservedTable};
 use crate::plan::table_settings::Comparison;
 
 const NOT_FOUND: &str = "ResourceNotFoundException";
@@ -30,20 +30,20 @@ pub enum Error {
     #[error(transparent)]
     Nodes(#[from] client::Error),
     /// The DynamoDB API rejected the request with an error that is not retryable.
-    #[error("{operation} was rejected: {kind}: {message}")]
+    #[error("{operation:?} was rejected: {kind}: {message}")]
     Rejected {
-        /// The name of the operation.
-        operation: &'static str,
+        /// The operation.
+        operation: TableOperation,
         /// The name of the exception.
         kind: String,
         /// The API's error message.
         message: String,
     },
     /// The DynamoDB API returned a retryable error.
-    #[error("{operation} failed: {kind}: {message}")]
+    #[error("{operation:?} failed: {kind}: {message}")]
     Transient {
-        /// The name of the operation.
-        operation: &'static str,
+        /// The operation.
+        operation: TableOperation,
         /// The name of the exception.
         kind: String,
         /// The API's error message.
@@ -51,12 +51,12 @@ pub enum Error {
     },
     /// The response could not be parsed.
     #[error(
-        "cannot parse the response to {operation}; check that the operator and the nodes run \
+        "cannot parse the response to {operation:?}; check that the operator and the nodes run \
         compatible versions"
     )]
     Unreadable {
-        /// The name of the operation.
-        operation: &'static str,
+        /// The operation.
+        operation: TableOperation,
         /// The parser's error.
         source: serde_json::Error,
     },
@@ -102,7 +102,7 @@ struct Described {
 struct Table {
     table_id: String,
     table_arn: String,
-    table_status: Status,
+    table_status: TableState,
     attribute_definitions: Vec<Attribute>,
     key_schema: Vec<Element>,
     #[serde(default)]
@@ -120,8 +120,7 @@ struct Table {
 #[serde(rename_all = "PascalCase")]
 struct Replica {
     region_name: String,
-    #[serde(default)]
-    replica_status: String,
+    replica_status: TableState,
 }
 
 /// The provisioned units of a global secondary index.
@@ -130,15 +129,6 @@ struct Replica {
 struct Index {
     index_name: String,
     provisioned_throughput: Throughput,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-enum Status {
-    Creating,
-    Active,
-    Updating,
-    Deleting,
 }
 
 #[derive(Deserialize)]
@@ -256,12 +246,7 @@ impl Table {
                 partition: of(Role::Hash).unwrap_or_default(),
                 sort: of(Role::Range),
             },
-            state: match self.table_status {
-                Status::Creating => State::Creating,
-                Status::Active => State::Active,
-                Status::Updating => State::Updating,
-                Status::Deleting => State::Deleting,
-            },
+            state: self.table_status,
             billing: TableBilling {
                 mode: if is_on_demand {
                     BillingMode::PayPerRequest
@@ -304,12 +289,12 @@ pub struct Tables<'c> {
 impl Tables<'_> {
     async fn call<T: DeserializeOwned>(
         &mut self,
-        operation: &'static str,
+        operation: TableOperation,
         body: Value,
     ) -> Result<T, Error> {
         let request = ControlTableRequest {
             account: self.account.to_owned(),
-            operation: operation.to_owned(),
+            operation: operation.into(),
             body: body.to_string().into_bytes().into(),
         };
         let reply = self.clients.control_table(self.addresses, request).await?;
@@ -322,23 +307,25 @@ impl Tables<'_> {
     /// No node responded, or the API returned an error.
     pub async fn observe(&mut self, declared: &Declared) -> Result<Option<ObservedTable>, Error> {
         let name = json!({"TableName": declared.name});
-        let response: Value = match self.call("DescribeTable", name.clone()).await {
+        let response: Value = match self.call(TableOperation::DescribeTable, name.clone()).await {
             Err(error) if error.is(NOT_FOUND) => return Ok(None),
             described => described?,
         };
         let described = Described::deserialize(&response).map_err(|source| Error::Unreadable {
-            operation: "DescribeTable",
+            operation: TableOperation::DescribeTable,
             source,
         })?;
         let mut found = described.table.found();
         found.settings = table_settings::observed(&response["Table"]);
         let own = declared.region.as_ref();
         found.replicas.retain(|it| Some(&it.region) != own);
-        if !matches!(found.state, State::Active | State::Updating) {
+        if !matches!(found.state, TableState::Active | TableState::Updating) {
             return Ok(Some(found));
         }
         let arn = json!({"ResourceArn": found.arn});
-        let tagged = self.call("ListTagsOfResource", arn.clone()).await;
+        let tagged = self
+            .call(TableOperation::ListTagsOfResource, arn.clone())
+            .await;
         let tagged: Tagged = tagged.map_err(Error::not_found_as_transient)?;
         found.replication = TableReplication::from_tags(|key| {
             let tag = tagged.tags.iter().find(|tag| tag.key == key);
@@ -348,22 +335,26 @@ impl Tables<'_> {
         found.settings.tags = tags.map(|Tag { key, value }| (key, value)).collect();
         found.owner = found.settings.tags.remove(OWNER_TAG);
         if Comparison::new(&declared.settings, &found.settings, &found.id).manages_policy() {
-            found.settings.policy_revision = match self.call("GetResourcePolicy", arn).await {
-                Err(error) if error.is(NO_POLICY) => None,
-                result => revision(&result.map_err(Error::not_found_as_transient)?),
-            };
+            found.settings.policy_revision =
+                match self.call(TableOperation::GetResourcePolicy, arn).await {
+                    Err(error) if error.is(NO_POLICY) => None,
+                    result => revision(&result.map_err(Error::not_found_as_transient)?),
+                };
         }
         if declared.recovery_days.is_some() {
             // A cluster without a backup location may reject the call. Enabling recovery then
             // reports the reason, while the table stays ready.
-            match self.call("DescribeContinuousBackups", name.clone()).await {
+            match self
+                .call(TableOperation::DescribeContinuousBackups, name.clone())
+                .await
+            {
                 Ok(response) => found.recovery_days = recovery_days(&response),
                 Err(error) if error.is_rejection() => {}
                 Err(error) => return Err(error),
             }
         }
         if declared.manages_expiry(&found.id) {
-            let expiring = self.call("DescribeTimeToLive", name).await;
+            let expiring = self.call(TableOperation::DescribeTimeToLive, name).await;
             let expiring: Expiring = expiring.map_err(Error::not_found_as_transient)?;
             let expiry = expiring.time_to_live_description;
             found.time_to_live = expiry
@@ -380,7 +371,8 @@ impl Tables<'_> {
     /// No node responded, or the API returned an error.
     pub async fn create(&mut self, declared: &Declared) -> Result<(), Error> {
         ignore_exception(
-            self.call("CreateTable", create_request(declared)).await,
+            self.call(TableOperation::CreateTable, create_request(declared))
+                .await,
             IN_USE,
         )
     }
@@ -398,7 +390,7 @@ impl Tables<'_> {
     ) -> Result<Option<String>, Error> {
         let (operation, mut body) = update_request(name, found, change);
         if body.get(UNITS).is_some() {
-            let result = self.call("DescribeTable", json!({"TableName": name}));
+            let result = self.call(TableOperation::DescribeTable, json!({"TableName": name}));
             let described: Described = result.await.map_err(Error::not_found_as_transient)?;
             add_index_units(&mut body, &described.table.global_secondary_indexes);
         }
@@ -437,7 +429,9 @@ impl Tables<'_> {
     /// # Errors
     /// No node responded, or the API returned an error.
     pub async fn delete(&mut self, name: &str) -> Result<(), Error> {
-        let result = self.call("DeleteTable", json!({"TableName": name})).await;
+        let result = self
+            .call(TableOperation::DeleteTable, json!({"TableName": name}))
+            .await;
         ignore_exception(result, NOT_FOUND)
     }
 }
@@ -512,7 +506,7 @@ fn add_index_units(body: &mut Value, indexes: &[Index]) {
     }
 }
 
-fn update_request(name: &str, found: &ObservedTable, change: &Change) -> (&'static str, Value) {
+fn update_request(name: &str, found: &ObservedTable, change: &Change) -> (TableOperation, Value) {
     let expiry = |attribute: &str, is_on: bool| {
         json!({
             "TableName": name,
@@ -521,7 +515,7 @@ fn update_request(name: &str, found: &ObservedTable, change: &Change) -> (&'stat
     };
     let replica = |update: Value| {
         (
-            "UpdateTable",
+            TableOperation::UpdateTable,
             json!({"TableName": name, REPLICAS: [update]}),
         )
     };
@@ -529,7 +523,7 @@ fn update_request(name: &str, found: &ObservedTable, change: &Change) -> (&'stat
         Change::Billing(billing) => {
             let mut body = json!({"TableName": name});
             add_billing(&mut body, *billing);
-            ("UpdateTable", body)
+            (TableOperation::UpdateTable, body)
         }
         Change::Recovery(days) => {
             let mut recovery = json!({"PointInTimeRecoveryEnabled": *days > 0});
@@ -537,19 +531,23 @@ fn update_request(name: &str, found: &ObservedTable, change: &Change) -> (&'stat
                 recovery["RecoveryPeriodInDays"] = json!(days);
             }
             let body = json!({"TableName": name, "PointInTimeRecoverySpecification": recovery});
-            ("UpdateContinuousBackups", body)
+            (TableOperation::UpdateContinuousBackups, body)
         }
         Change::Setting(change) => table_settings::request(name, found, change),
         Change::Replication(arn, replication) => {
             let body = json!({"ResourceArn": arn, "Tags": replication_tags(*replication)});
-            ("TagResource", body)
+            (TableOperation::TagResource, body)
         }
         Change::Protection(is_on) => (
-            "UpdateTable",
+            TableOperation::UpdateTable,
             json!({"TableName": name, "DeletionProtectionEnabled": is_on}),
         ),
-        Change::StopExpiry(attribute) => ("UpdateTimeToLive", expiry(attribute, false)),
-        Change::StartExpiry(attribute) => ("UpdateTimeToLive", expiry(attribute, true)),
+        Change::StopExpiry(attribute) => {
+            (TableOperation::UpdateTimeToLive, expiry(attribute, false))
+        }
+        Change::StartExpiry(attribute) => {
+            (TableOperation::UpdateTimeToLive, expiry(attribute, true))
+        }
         Change::AddReplica(region) => replica(json!({"Create": {"RegionName": region}})),
         Change::DetachReplica(region) => replica(json!({"Disassociate": {
             "RegionName": region,
@@ -560,7 +558,7 @@ fn update_request(name: &str, found: &ObservedTable, change: &Change) -> (&'stat
 }
 
 fn read<T: DeserializeOwned>(
-    operation: &'static str,
+    operation: TableOperation,
     reply: &ControlTableResponse,
 ) -> Result<T, Error> {
     let unreadable = |source| Error::Unreadable { operation, source };
@@ -623,7 +621,8 @@ mod tests {
             "TableId": "id-1",
             "DeletionProtectionEnabled": true,
         }});
-        let described: Described = read("DescribeTable", &reply(200, &body)).expect("read");
+        let described: Described =
+            read(TableOperation::DescribeTable, &reply(200, &body)).expect("read");
         let found = described.table.found();
         assert_eq!(
             (
@@ -635,14 +634,15 @@ mod tests {
         assert_eq!(found.keys.sort.expect("a sort key").type_, KeyType::Number);
         assert_eq!(
             (found.state, found.deletion_protection),
-            (State::Active, true)
+            (TableState::Active, true)
         );
         assert_eq!(
             (found.billing.mode, found.billing.read_units),
             (BillingMode::Provisioned, Some(5))
         );
         body["Table"]["BillingModeSummary"] = json!({"BillingMode": "PAY_PER_REQUEST"});
-        let described: Described = read("DescribeTable", &reply(200, &body)).expect("read");
+        let described: Described =
+            read(TableOperation::DescribeTable, &reply(200, &body)).expect("read");
         assert_eq!(described.table.found().billing, TableBilling::default());
     }
 
@@ -650,7 +650,8 @@ mod tests {
     fn classifies_errors() {
         let error = |status, kind: &str| {
             let body = json!({"__type": format!("com.amazonaws.dynamodb.v20120810#{kind}"), "message": "why"});
-            read::<Value>("CreateTable", &reply(status, &body)).expect_err("no success")
+            read::<Value>(TableOperation::CreateTable, &reply(status, &body))
+                .expect_err("no success")
         };
         assert!(error(400, NOT_FOUND).is(NOT_FOUND));
         let rejected = error(400, "ValidationException");

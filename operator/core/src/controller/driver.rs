@@ -18,7 +18,7 @@ use tracing::Instrument;
 use super::managed::Managed;
 use super::start_order::StartOrder;
 use crate::error_chain::chain;
-use crate::metrics::{Metrics, ObjectKey, Outcome};
+use crate::metrics::{Metrics, ObjectKey, OutcomeLabel};
 use crate::platform::kubernetes::{self, error::Class};
 
 /// The delay after the first of consecutive failures. Each further failure doubles it.
@@ -94,7 +94,7 @@ pub trait Reconciler<C>: Send + Sized + 'static {
 }
 
 /// The state of one object between its reconciles.
-struct State<R> {
+struct ObjectState<R> {
     uid: Option<String>,
     /// `None` before the first reconcile, and after a panic.
     reconciler: Option<Box<R>>,
@@ -134,7 +134,7 @@ struct Driver<R, C> {
     start_order: StartOrder,
     /// A reconcile takes the state of its object out of the map, and puts it back when it ends.
     /// `kube` never runs two reconciles of one object at a time.
-    states: Mutex<HashMap<ObjectKey, State<R>>>,
+    states: Mutex<HashMap<ObjectKey, ObjectState<R>>>,
 }
 
 /// Runs the controller of one kind until its watches end.
@@ -205,7 +205,7 @@ where
     let (outcome, interval, failure) = match attempt.await {
         Ok(Ok(interval)) => {
             state.failures = Failures::default();
-            (Outcome::Done, interval, None)
+            (OutcomeLabel::Done, interval, None)
         }
         Ok(Err(failure)) => {
             let count = state.failures.count.saturating_add(1);
@@ -218,7 +218,11 @@ where
             }
             let message = chain(error);
             let failure = LastingFailure { message, class };
-            (Outcome::Failed, Some(backoff(class, count)), Some(failure))
+            (
+                OutcomeLabel::Failed,
+                Some(backoff(class, count)),
+                Some(failure),
+            )
         }
         Err(_) => {
             state.reconciler = None;
@@ -232,7 +236,7 @@ where
                 message: "the reconcile panicked (see the operator's log)".to_owned(),
                 class: Class::Transient,
             };
-            (Outcome::Panicked, Some(BACKOFF_MAX), Some(failure))
+            (OutcomeLabel::Panicked, Some(BACKOFF_MAX), Some(failure))
         }
     };
     if let Some(failure) = failure
@@ -255,7 +259,7 @@ where
 
 /// Writes a failure to the status. Its cause may well make that fail or panic too.
 async fn report<R: Reconciler<C>, C: Sync>(
-    state: &mut State<R>,
+    state: &mut ObjectState<R>,
     context: &C,
     object: &R::Object,
     failure: &LastingFailure,
@@ -294,21 +298,23 @@ fn backoff(class: Class, failures: u32) -> Duration {
 
 impl<R: Reconciler<C>, C> Driver<R, C> {
     /// Takes the state of an object out of the map, or creates it.
-    fn take(&self, key: &ObjectKey, uid: Option<String>) -> State<R> {
+    fn take(&self, key: &ObjectKey, uid: Option<String>) -> ObjectState<R> {
         let known = self.states().remove(key);
         if known.is_none() {
             self.metrics.add_objects(key.kind, 1);
         }
         // The object may have been deleted and created again between two reconciles.
-        known.filter(|state| state.uid == uid).unwrap_or(State {
-            uid,
-            reconciler: None,
-            failures: Failures::default(),
-        })
+        known
+            .filter(|state| state.uid == uid)
+            .unwrap_or(ObjectState {
+                uid,
+                reconciler: None,
+                failures: Failures::default(),
+            })
     }
 
     /// Drops the state and the metrics of a deleted object.
-    fn forget(&self, key: &ObjectKey, state: Option<State<R>>) {
+    fn forget(&self, key: &ObjectKey, state: Option<ObjectState<R>>) {
         if state.is_some() {
             self.metrics.add_objects(key.kind, -1);
         }
@@ -316,7 +322,7 @@ impl<R: Reconciler<C>, C> Driver<R, C> {
         R::forget(&self.context, &key.namespace, &key.name);
     }
 
-    fn states(&self) -> MutexGuard<'_, HashMap<ObjectKey, State<R>>> {
+    fn states(&self) -> MutexGuard<'_, HashMap<ObjectKey, ObjectState<R>>> {
         self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -37,7 +37,7 @@ use super::{Environment, Options, driver, unreadable};
 use crate::admin_client::DataPlane;
 use crate::admin_client::backups::Backups;
 use crate::metrics::{Metrics, ObjectKey};
-use crate::platform::kubernetes::api::Kind;
+use crate::platform::kubernetes::api::ApiObject;
 use crate::platform::kubernetes::desired::NodeDefaults;
 use crate::platform::kubernetes::error::{Class, class};
 use crate::platform::kubernetes::watches::Synced;
@@ -126,7 +126,7 @@ impl Scope {
             dataplane: Arc::clone(&environment.dataplane),
             now: environment.now,
         });
-        let for_tables = Arc::new(table::Context {
+        let for_tables = Arc::new(table::TableContext {
             client: context.client.clone(),
             metrics: context.metrics.clone(),
             publisher: context.publisher.clone(),
@@ -207,7 +207,7 @@ impl Scope {
     }
 
     /// Caches the objects of one kind, and queues the cluster whose label a changed object carries.
-    fn watch_dependents<K: Kind>(
+    fn watch_dependents<K: ApiObject>(
         &self,
         clusters: Controller<KvCluster>,
         prune: fn(&mut K),
@@ -247,7 +247,7 @@ fn cluster_of_key(key: &KvAccessKey) -> Option<&str> {
     Some(key.cluster_name())
 }
 
-fn cluster_of_dependent<K: Kind>(object: &K) -> Option<&str> {
+fn cluster_of_dependent<K: ApiObject>(object: &K) -> Option<&str> {
     names::label(object.meta(), names::CLUSTER)
 }
 

@@ -17,7 +17,7 @@ use super::context::Context;
 use super::managed::Managed;
 use super::report::{Health, Report};
 use crate::metrics::Metrics;
-use crate::platform::kubernetes::api::{Kind, Writer, call};
+use crate::platform::kubernetes::api::{ApiObject, Writer, call};
 use crate::platform::kubernetes::desired::NodeDefaults;
 use crate::platform::kubernetes::error::Class;
 use crate::platform::kubernetes::{Error, metadata, names, pod_settings};
@@ -154,7 +154,7 @@ impl Workload {
         Ok(Health::Stalled.because(reason, message))
     }
 
-    fn owns(&self, object: &impl Kind) -> bool {
+    fn owns(&self, object: &impl ApiObject) -> bool {
         let (meta, (label, owner)) = (object.meta(), &self.owner_label);
         names::label(meta, names::MANAGED_BY) == Some(names::OPERATOR)
             && names::label(meta, label) == Some(owner.as_str())
@@ -206,17 +206,17 @@ impl Objects {
         }
     }
 
-    fn api<K: Kind>(&self) -> Api<K> {
+    fn api<K: ApiObject>(&self) -> Api<K> {
         Api::namespaced(self.client.clone(), &self.workload.namespace)
     }
 
-    async fn get<K: Kind>(&self, name: &str) -> Result<Option<K>, Error> {
+    async fn get<K: ApiObject>(&self, name: &str) -> Result<Option<K>, Error> {
         let (api, kind) = (self.api::<K>(), <K as k8s_openapi::Resource>::KIND);
         call(&self.metrics, "get", kind, name, api.get_opt(name)).await
     }
 
     /// Returns the Deployment or the Service, unless it is missing or belongs to someone else.
-    pub async fn own<K: Kind>(&self) -> Result<Option<K>, Error> {
+    pub async fn own<K: ApiObject>(&self) -> Result<Option<K>, Error> {
         let found = self.get::<K>(&self.workload.name).await?;
         Ok(found.filter(|object| self.workload.owns(object)))
     }
@@ -225,7 +225,7 @@ impl Objects {
     ///
     /// # Errors
     /// A request failed, or an object of this name belongs to someone else.
-    pub async fn apply<K: Kind>(
+    pub async fn apply<K: ApiObject>(
         &mut self,
         cluster: &KvCluster,
         built: serde_json::Result<K>,

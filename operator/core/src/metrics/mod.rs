@@ -7,4 +7,4 @@ mod queue;
 mod registry;
 
 pub use queue::{ObjectKey, Queue};
-pub use registry::{Metrics, Outcome};
+pub use registry::{Metrics, OutcomeLabel};

@@ -19,7 +19,7 @@ type Labels<const N: usize> = [(&'static str, &'static str); N];
 
 /// How a reconcile ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum OutcomeLabel {
     /// The reconcile succeeded, although the object may not be ready.
     Done,
     /// A request failed.
@@ -28,7 +28,7 @@ pub enum Outcome {
     Panicked,
 }
 
-impl Outcome {
+impl OutcomeLabel {
     const fn label(self) -> &'static str {
         match self {
             Self::Done => "done",
@@ -167,7 +167,11 @@ impl Metrics {
     /// Creates the series of a kind, so that a rate covers the first failure, and so that an alert
     /// notices a controller that never finishes a reconcile.
     pub fn controller_started(&self, kind: &'static str) {
-        for outcome in [Outcome::Done, Outcome::Failed, Outcome::Panicked] {
+        for outcome in [
+            OutcomeLabel::Done,
+            OutcomeLabel::Failed,
+            OutcomeLabel::Panicked,
+        ] {
             let labels = vec![("kind", kind), ("outcome", outcome.label())];
             drop(self.0.reconciles.get_or_create(&labels));
         }
@@ -182,7 +186,7 @@ impl Metrics {
     }
 
     /// Records the outcome and the duration of a reconcile.
-    pub fn reconciled(&self, kind: &'static str, outcome: Outcome, took: Duration) {
+    pub fn reconciled(&self, kind: &'static str, outcome: OutcomeLabel, took: Duration) {
         let labels = vec![("kind", kind), ("outcome", outcome.label())];
         self.0.reconciles.get_or_create(&labels).inc();
         let seconds = self.0.seconds.get_or_create(&vec![("kind", kind)]);
@@ -298,7 +302,7 @@ mod tests {
     fn encodes_recorded_values() {
         let metrics = Metrics::default();
         metrics.controller_started("KvTable");
-        metrics.reconciled("KvCache", Outcome::Done, Duration::from_millis(5));
+        metrics.reconciled("KvCache", OutcomeLabel::Done, Duration::from_millis(5));
         metrics.api_call("apply", "Service", "ok");
         metrics.set_leader(true);
         let text = metrics.text();

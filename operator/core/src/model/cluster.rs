@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_proto::admin::{Node, Settings};
+use kv_proto::admin::{MembershipState, Node, Settings};
 use kv_ring::NodeId;
 
 use super::access::AccessPolicy;
@@ -113,7 +113,7 @@ impl Cluster {
     #[must_use]
     pub fn leaves_zone(&self, members: &[Node], id: u64) -> bool {
         let is_in_removed_zone = |member: &Node| {
-            let has_place = member.state != "Removed" && !member.zone.is_empty();
+            let has_place = member.state() != MembershipState::Removed && !member.zone.is_empty();
             has_place && !self.has_zone(&member.zone)
         };
         let mut counted = members

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kv_crd::{KvCluster, Service, duration};
-use kv_proto::admin::RegionPeer;
+use kv_crd::{KvCluster, PeerState, Service, duration};
+use kv_proto::admin::{RegionPeer, RegionState, RegionStatus};
 
 /// The default of `spec.regions.removePeerAfter`: one week.
 const REMOVE_PEER_AFTER_DEFAULT: Duration = Duration::from_hours(168);
@@ -114,6 +114,19 @@ impl ClusterName {
         } else {
             format!("{}/{}", self.namespace, self.name)
         }
+    }
+}
+
+/// Returns the state of a peer that the nodes report.
+#[must_use]
+pub fn peer_state(reported: &RegionStatus) -> PeerState {
+    match reported.state() {
+        RegionState::Connecting => PeerState::Connecting,
+        RegionState::Up => PeerState::Up,
+        RegionState::Down => PeerState::Down,
+        RegionState::Suspended => PeerState::Suspended,
+        RegionState::Diverged => PeerState::Diverged,
+        RegionState::Unspecified => PeerState::Unknown,
     }
 }
 

@@ -7,7 +7,7 @@ use kv_crd::table_settings::{
     Distance, Encryption, IndexStatus, Managed, Projection, ProjectionType, StreamView, TableClass,
     Throughput,
 };
-use kv_crd::{KvTableSpec, TableKey};
+use kv_crd::{KvTableSpec, TableKey, TableState};
 
 /// The kind of an index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -143,7 +143,7 @@ impl ObservedSettings {
     #[must_use]
     pub fn changing_index(&self) -> Option<&IndexStatus> {
         let mut all = self.indexes.iter().map(|(_, status)| status);
-        all.find(|index| index.status != "ACTIVE")
+        all.find(|index| index.status != TableState::Active)
     }
 }
 

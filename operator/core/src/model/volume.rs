@@ -6,7 +6,7 @@ use kv_crd::Bytes;
 const AT_PERCENT_DEFAULT: u64 = 80;
 
 /// The default increment.
-const STEP_DEFAULT: Step = Step::Percent(25);
+const STEP_DEFAULT: Increment = Increment::Percent(25);
 
 /// Bytes in a mebibyte.
 pub const MEBIBYTE: u64 = 1 << 20;
@@ -19,12 +19,12 @@ pub struct Growth {
     /// The disk usage at which a volume grows.
     pub at_percent: u64,
     /// The increment.
-    pub step: Step,
+    pub step: Increment,
 }
 
 /// The amount by which a volume grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum Increment {
     /// A percentage of the current size.
     Percent(u64),
     /// A fixed number of bytes.
@@ -80,7 +80,7 @@ impl Growth {
     #[must_use]
     pub fn of(spec: &kv_crd::Growth) -> Self {
         let at = spec.at.and_then(|at| u64::try_from(at).ok());
-        let step = spec.step.as_deref().and_then(Step::read);
+        let step = spec.step.as_deref().and_then(Increment::read);
         Self {
             limit: spec.limit.get().unwrap_or(0),
             at_percent: at.unwrap_or(AT_PERCENT_DEFAULT),
@@ -100,8 +100,8 @@ impl Growth {
     #[must_use]
     pub fn after(&self, size: u64) -> u64 {
         let more = match self.step {
-            Step::Percent(percent) => size / 100 * percent,
-            Step::Bytes(bytes) => bytes,
+            Increment::Percent(percent) => size / 100 * percent,
+            Increment::Bytes(bytes) => bytes,
         };
         let next = size.saturating_add(more.max(1));
         next.div_ceil(MEBIBYTE)
@@ -110,7 +110,7 @@ impl Growth {
     }
 }
 
-impl Step {
+impl Increment {
     fn read(text: &str) -> Option<Self> {
         match text.strip_suffix('%') {
             Some(percent) => percent.parse().ok().map(Self::Percent),

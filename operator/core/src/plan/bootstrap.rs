@@ -2,7 +2,7 @@
 
 use super::volume_replacement::outdated_claim;
 use super::{Plan, PlanInput, Step, members};
-use crate::model::{DesiredMember, Disk, Phase};
+use crate::model::{Action, DesiredMember, Disk, Phase};
 
 /// Plans the remaining steps to create a cluster.
 pub fn new_cluster(input: &PlanInput<'_>, cluster_id: &str, is_formed: bool, plan: &mut Plan) {
@@ -18,17 +18,18 @@ pub fn new_cluster(input: &PlanInput<'_>, cluster_id: &str, is_formed: bool, pla
     };
     let due: Vec<DesiredMember> = members.iter().filter(is_due).cloned().collect();
     if !due.is_empty() {
-        plan.steps.push(Step::Prepare {
+        plan.steps.push(Step::Platform(Action::Prepare {
             cluster_id: cluster_id.to_owned(),
             members: due.clone(),
-        });
+        }));
     }
     for member in &members {
         // No provisioner may ever accept this claim. It has no volume, so nothing is lost.
         let claim = outdated_claim(input, member.id);
         if !is_formed && claim.is_some_and(|claim| claim.capacity == 0) {
             let (id, deletes_disk) = (member.id, true);
-            plan.steps.push(Step::Forget { id, deletes_disk });
+            plan.steps
+                .push(Step::Platform(Action::Forget { id, deletes_disk }));
             continue;
         }
         let node = nodes.get(&member.id);
@@ -40,10 +41,7 @@ pub fn new_cluster(input: &PlanInput<'_>, cluster_id: &str, is_formed: bool, pla
         if is_formed && node.is_none_or(|node| node.disk == Disk::Empty) {
             plan.identity_lost.push(member.id);
         } else if node.is_none_or(|node| node.disk != Disk::Unknown) {
-            plan.steps.push(Step::Start {
-                id: member.id,
-                revision,
-            });
+            plan.steps.push(input.start(member.id, revision));
         }
     }
     bootstrap(input, is_formed, plan);
@@ -69,10 +67,7 @@ pub fn start_all(input: &PlanInput<'_>, plan: &mut Plan) {
             continue;
         }
         match node.disk {
-            Disk::Used => plan.steps.push(Step::Start {
-                id: node.id,
-                revision,
-            }),
+            Disk::Used => plan.steps.push(input.start(node.id, revision)),
             Disk::Empty if members::may_be_initial_member(input.inventory, node.id) => {
                 plan.identity_lost.push(node.id);
             }
@@ -101,8 +96,10 @@ pub fn bootstrap(input: &PlanInput<'_>, is_formed: bool, plan: &mut Plan) {
         && none_has_joined
         && members.iter().all(is_fresh)
     {
-        let mark = (!is_formed).then(|| Step::MarkFormed {
-            initial_members: members.iter().map(|member| member.id).collect(),
+        let mark = (!is_formed).then(|| {
+            Step::Platform(Action::MarkFormed {
+                initial_members: members.iter().map(|member| member.id).collect(),
+            })
         });
         plan.steps
             .extend(mark.into_iter().chain([Step::Bootstrap { on }]));

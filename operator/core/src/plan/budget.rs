@@ -1,6 +1,6 @@
 //! The `PodDisruptionBudget`: how many pods evictions must leave running.
 
-use kv_proto::admin::{GetClusterResponse, Node};
+use kv_proto::admin::{GetClusterResponse, MembershipState, Node};
 
 use super::PlanInput;
 use crate::model::{NodeObject, Phase};
@@ -20,15 +20,19 @@ fn is_restart_locked(known: &GetClusterResponse, now_ms: u64) -> bool {
 fn counts(object: &NodeObject, member: Option<&Node>) -> bool {
     member.is_none_or(|member| {
         let is_empty = member.tokens.is_empty() && member.replicas == 0;
-        match member.state.as_str() {
-            "Removed" => false,
-            "Up" => true,
+        match member.state() {
+            MembershipState::Removed => false,
+            MembershipState::Up | MembershipState::Unspecified => true,
             // A drained node that is kept still has a pod. Omitting it would allow two evictions at
             // once.
-            "Draining" if is_empty => object.phase == Phase::Running && member.down_since_ms == 0,
+            MembershipState::Draining if is_empty => {
+                object.phase == Phase::Running && member.down_since_ms == 0
+            }
             // A joining node counts once it holds data. A budget above the number of pods would
             // block every eviction.
-            _ => !is_empty,
+            MembershipState::Joining | MembershipState::Draining | MembershipState::Down => {
+                !is_empty
+            }
         }
     })
 }
@@ -117,7 +121,7 @@ mod tests {
             not_running_reason: None,
             is_retired: false,
         };
-        let member = |state: &str, replicas, down_since_ms| Node {
+        let member = |state: MembershipState, replicas, down_since_ms| Node {
             id: 4,
             state: state.into(),
             replicas,
@@ -125,15 +129,16 @@ mod tests {
             ..Node::default()
         };
         for (phase, member, expected) in [
-            (Running, member("Draining", 0, 0), true),
+            (Running, member(MembershipState::Draining, 0, 0), true),
             // Counting this node would block every eviction while it is down.
-            (Running, member("Draining", 0, 7), false),
-            (Terminating, member("Draining", 0, 0), false),
-            (Absent, member("Draining", 0, 0), false),
-            (Absent, member("Draining", 1, 7), true),
-            (Running, member("Joining", 0, 0), false),
-            (Running, member("Up", 0, 0), true),
-            (Running, member("Removed", 0, 0), false),
+            (Running, member(MembershipState::Draining, 0, 7), false),
+            (Terminating, member(MembershipState::Draining, 0, 0), false),
+            (Absent, member(MembershipState::Draining, 0, 0), false),
+            (Absent, member(MembershipState::Draining, 1, 7), true),
+            (Running, member(MembershipState::Joining, 0, 0), false),
+            (Running, member(MembershipState::Up, 0, 0), true),
+            (Running, member(MembershipState::Unspecified, 0, 0), true),
+            (Running, member(MembershipState::Removed, 0, 0), false),
         ] {
             assert_eq!(
                 counts(&object(phase), Some(&member)),

@@ -10,7 +10,7 @@ use super::volume_replacement::outdated_claim;
 use super::{Activity, Plan, PlanInput, Step, members};
 use crate::model::event::{Event, Kind};
 use crate::model::tls::UserProvidedCa;
-use crate::model::{DesiredMember, Disk, ResourceStep, RotationStep, volume};
+use crate::model::{Action, DesiredMember, Disk, ResourceStep, RotationStep, volume};
 
 /// The maximum number of nodes that an event names.
 const NAMES_MAX: usize = 5;
@@ -20,25 +20,13 @@ const NAMES_MAX: usize = 5;
 pub fn step(input: &PlanInput<'_>, plan: &Plan, step: &Step) -> Option<Event> {
     let on = |id: &NodeId, kind, verb: &str, reason: &str| on_node(input, *id, kind, verb, reason);
     Some(match step {
-        Step::KeepIdentity { cluster_id } => Event::new(
-            Kind::IdentityCreated,
-            format!("creating the identity and the CA of cluster {cluster_id}"),
-            "the cluster is new",
-        ),
-        Step::Reinitialize { old_id, cluster_id } => Event::new(
-            Kind::ClusterReinitialized,
-            format!("replacing cluster {old_id} with the empty cluster {cluster_id}"),
-            "an administrator confirmed the loss of its data",
-        ),
-        // This is the first half of the bootstrap, which has its own event.
-        Step::MarkFormed { .. } => return None,
+        Step::Platform(planned) => action(input, plan, planned)?,
         Step::Bootstrap { on: id } => on(
             id,
             Kind::ClusterBootstrapped,
             "bootstrapping the cluster on",
             "all initial nodes are running",
         ),
-        Step::Prepare { members, .. } => prepare(input, plan, members),
         Step::Reserve { name } => Event {
             node: Some(name.clone()),
             ..Event::new(
@@ -56,7 +44,6 @@ pub fn step(input: &PlanInput<'_>, plan: &Plan, step: &Step) -> Option<Event> {
             };
             on(id, Kind::NodeRegistered, "registering", reason)
         }
-        Step::Start { id, .. } => on(id, Kind::NodeStarted, "starting", &why_started(input, *id)),
         Step::Restart {
             id,
             incarnation,
@@ -92,28 +79,7 @@ pub fn step(input: &PlanInput<'_>, plan: &Plan, step: &Step) -> Option<Event> {
             &why_drained(input, *id),
         ),
         Step::Drain { id, .. } => on(id, Kind::DrainStarted, "draining", &why_drained(input, *id)),
-        Step::Stop(id) if plan.hibernation.is_some() => {
-            on(id, Kind::NodeStopped, "stopping", "spec.hibernate is true")
-        }
-        Step::Stop(id) => on(
-            id,
-            Kind::NodeStopped,
-            "stopping",
-            "it is leaving the cluster and holds no replicas",
-        ),
         Step::Remove(id) => on(id, Kind::NodeRemoved, "removing", "its drain is complete"),
-        Step::Forget { id, deletes_disk } => {
-            let verb = if *deletes_disk {
-                "deleting the node and the disk of"
-            } else {
-                "deleting the node and retaining the disk of"
-            };
-            let reason = match member(input, *id) {
-                Some(_) => "it is no longer a member",
-                None => "its volume was never provisioned, and spec.storage has changed",
-            };
-            on(id, Kind::NodeDeleted, verb, reason)
-        }
         Step::ReleaseRestartLock { id, .. } => on(
             id,
             Kind::RestartLockReleased,
@@ -128,7 +94,48 @@ pub fn step(input: &PlanInput<'_>, plan: &Plan, step: &Step) -> Option<Event> {
                 input.cluster.soak.as_secs()
             ),
         ),
-        Step::RotationStep(step) => certify(input, plan, step)?,
+    })
+}
+
+fn action(input: &PlanInput<'_>, plan: &Plan, action: &Action) -> Option<Event> {
+    let on = |id: &NodeId, kind, verb: &str, reason: &str| on_node(input, *id, kind, verb, reason);
+    Some(match action {
+        Action::KeepIdentity { cluster_id } => Event::new(
+            Kind::IdentityCreated,
+            format!("creating the identity and the CA of cluster {cluster_id}"),
+            "the cluster is new",
+        ),
+        Action::Reinitialize { old_id, cluster_id } => Event::new(
+            Kind::ClusterReinitialized,
+            format!("replacing cluster {old_id} with the empty cluster {cluster_id}"),
+            "an administrator confirmed the loss of its data",
+        ),
+        // These are parts of `Step::Bootstrap` and `Step::Restart`, which have their own events.
+        Action::MarkFormed { .. } | Action::Restart { .. } => return None,
+        Action::Prepare { members, .. } => prepare(input, plan, members),
+        Action::Start { id, .. } => on(id, Kind::NodeStarted, "starting", &why_started(input, *id)),
+        Action::Stop(id) if plan.hibernation.is_some() => {
+            on(id, Kind::NodeStopped, "stopping", "spec.hibernate is true")
+        }
+        Action::Stop(id) => on(
+            id,
+            Kind::NodeStopped,
+            "stopping",
+            "it is leaving the cluster and holds no replicas",
+        ),
+        Action::Forget { id, deletes_disk } => {
+            let verb = if *deletes_disk {
+                "deleting the node and the disk of"
+            } else {
+                "deleting the node and retaining the disk of"
+            };
+            let reason = match member(input, *id) {
+                Some(_) => "it is no longer a member",
+                None => "its volume was never provisioned, and spec.storage has changed",
+            };
+            on(id, Kind::NodeDeleted, verb, reason)
+        }
+        Action::RotationStep(step) => certify(input, plan, step)?,
     })
 }
 

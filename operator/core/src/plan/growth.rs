@@ -94,11 +94,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::model::volume::{MEBIBYTE, Step, quantity};
+    use crate::model::volume::{Increment, MEBIBYTE, quantity};
 
     const GIBIBYTE: u64 = 1 << 30;
 
-    fn growth(limit: u64, step: Step) -> Growth {
+    fn growth(limit: u64, step: Increment) -> Growth {
         Growth {
             limit,
             at_percent: 80,
@@ -125,16 +125,16 @@ mod tests {
 
     #[test]
     fn grows_at_the_threshold_up_to_the_limit() {
-        let quarter = growth(20 * GIBIBYTE, Step::Percent(25));
-        let by_two = growth(9 * GIBIBYTE, Step::Bytes(2 * GIBIBYTE));
+        let quarter = growth(20 * GIBIBYTE, Increment::Percent(25));
+        let by_two = growth(9 * GIBIBYTE, Increment::Bytes(2 * GIBIBYTE));
         let eight = settled(8 * GIBIBYTE);
         for (growth, percent, wanted, is_at_limit) in [
             (&quarter, 70, 8, false),
             (&quarter, 81, 10, false),
             (&by_two, 81, 9, false),
-            (&growth(8 * GIBIBYTE, Step::Percent(25)), 81, 8, true),
-            (&growth(8 * GIBIBYTE, Step::Percent(25)), 70, 8, false),
-            (&growth(GIBIBYTE, Step::Percent(25)), 81, 8, true),
+            (&growth(8 * GIBIBYTE, Increment::Percent(25)), 81, 8, true),
+            (&growth(8 * GIBIBYTE, Increment::Percent(25)), 70, 8, false),
+            (&growth(GIBIBYTE, Increment::Percent(25)), 81, 8, true),
         ] {
             let found = target_size(
                 GIBIBYTE,
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn cannot_grow_at_the_limit_or_during_a_resize() {
-        let growth = growth(8 * GIBIBYTE, Step::Percent(25));
+        let growth = growth(8 * GIBIBYTE, Increment::Percent(25));
         let hangs = Claim {
             capacity: 4 * GIBIBYTE,
             ..settled(5 * GIBIBYTE)
@@ -187,14 +187,14 @@ mod tests {
             free: 250 * MEBIBYTE,
             rejects_writes: true,
         });
-        let growth = growth(4 * GIBIBYTE, Step::Percent(25));
+        let growth = growth(4 * GIBIBYTE, Increment::Percent(25));
         let found = target_size(GIBIBYTE, Some(&growth), settled(GIBIBYTE), small);
         assert_eq!(found.bytes, 1280 * MEBIBYTE);
     }
 
     #[test]
     fn never_shrinks_and_the_spec_may_exceed_the_limit() {
-        let growth = growth(2 * GIBIBYTE, Step::Percent(25));
+        let growth = growth(2 * GIBIBYTE, Increment::Percent(25));
         let grown = settled(3 * GIBIBYTE);
         for size in [1, 3, 5] {
             let found = target_size(size * GIBIBYTE, Some(&growth), grown, None);
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn waits_for_a_resize_and_for_a_disk_report() {
-        let growth = growth(20 * GIBIBYTE, Step::Percent(25));
+        let growth = growth(20 * GIBIBYTE, Increment::Percent(25));
         let growing = Claim {
             request: 10 * GIBIBYTE,
             capacity: 8 * GIBIBYTE,
@@ -269,7 +269,7 @@ mod tests {
     /// step of the size that it needs.
     #[test]
     fn grows_one_step_at_a_time_despite_stale_claims() {
-        let growth = growth(40 * GIBIBYTE, Step::Percent(25));
+        let growth = growth(40 * GIBIBYTE, Increment::Percent(25));
         for lag in 0..4_usize {
             let (mut claim, mut past) = (settled(8 * GIBIBYTE), Vec::new());
             let (mut used, mut grown) = (6 * GIBIBYTE, 0);
@@ -310,12 +310,12 @@ mod tests {
         let read = |text| Growth::of(&serde_json::from_value(text).expect("a growth"));
         assert_eq!(
             read(json!({"limit": "4Gi"})),
-            growth(4 * GIBIBYTE, Step::Percent(25))
+            growth(4 * GIBIBYTE, Increment::Percent(25))
         );
         let other = read(json!({"limit": 20_000_000, "at": 60, "step": "10M"}));
         assert_eq!(
             (other.limit, other.at_percent, other.step),
-            (20_000_000, 60, Step::Bytes(10_000_000))
+            (20_000_000, 60, Increment::Bytes(10_000_000))
         );
         assert_eq!(
             [2560 * MEBIBYTE, 3 * GIBIBYTE, 20_000_000].map(quantity),

@@ -11,8 +11,10 @@
 //! Invariant: no other step is planned meanwhile. In particular, no stopped node is marked as
 //! failed, replaced or deleted.
 
+use kv_proto::admin::MembershipState;
+
 use super::{Hibernation, Plan, PlanInput, Step, rotation};
-use crate::model::{Disk, NodeObject, Phase};
+use crate::model::{Action, Disk, NodeObject, Phase};
 
 /// Returns the plan of a cluster that hibernates, or `None` if its nodes must keep running.
 pub(super) fn plan(input: &PlanInput<'_>) -> Option<Plan> {
@@ -30,7 +32,8 @@ pub(super) fn plan(input: &PlanInput<'_>) -> Option<Plan> {
         let mut members = input.view.cluster.iter().flat_map(|known| &known.nodes);
         node.disk == Disk::Used
             && inventory.volume_deleted.contains(&node.id)
-            && !members.any(|member| member.id == node.id.0 && member.state == "Removed")
+            && !members
+                .any(|member| member.id == node.id.0 && member.state() == MembershipState::Removed)
     };
     if inventory.nodes.values().filter(may_run).any(is_doomed) {
         return None;
@@ -43,10 +46,12 @@ pub(super) fn plan(input: &PlanInput<'_>) -> Option<Plan> {
         return None;
     }
     let running = inventory.nodes.values().filter(may_run);
-    let stops = running.map(|node| Step::Stop(node.id));
+    let stops = running.map(|node| Step::Platform(Action::Stop(node.id)));
     let rotation = rotation::rotate_while_stopped(input).filter(|_| left.is_empty());
     Some(Plan {
-        steps: stops.chain(rotation.map(Step::RotationStep)).collect(),
+        steps: stops
+            .chain(rotation.map(Action::RotationStep).map(Step::Platform))
+            .collect(),
         hibernation: Some(if left.is_empty() {
             Hibernation::Stopped
         } else {

@@ -16,7 +16,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kv_proto::admin::{GetClusterResponse, Node, Settings};
+use kv_proto::admin::{GetClusterResponse, MembershipState, Node, Settings};
 use kv_ring::{NodeId, Ring};
 
 use super::members;
@@ -24,7 +24,7 @@ use super::membership::{ExistingMember, MembershipPlan, Vacancy, diff};
 use super::tokens::{self, MembershipChanges};
 use super::volume_replacement::VolumeReplacement;
 use super::{Activity, Plan, PlanInput, Step, restart, space};
-use crate::model::WEIGHT_DEFAULT;
+use crate::model::{Action, WEIGHT_DEFAULT};
 use crate::model::{DesiredMember, Disk, NodeObject, Phase};
 use crate::mutants::{Mutant, active};
 
@@ -92,7 +92,7 @@ impl<'a> PlanContext<'a> {
         let entries = known
             .nodes
             .iter()
-            .filter(|member| member.state != "Removed");
+            .filter(|member| member.state() != MembershipState::Removed);
         let entries = entries.map(|member| {
             (
                 NodeId(member.id),
@@ -183,7 +183,7 @@ impl<'a> PlanContext<'a> {
             .known
             .nodes
             .iter()
-            .filter(|member| member.state == "Removed")
+            .filter(|member| member.state() == MembershipState::Removed)
         {
             let id = NodeId(member.id);
             let Some(object) = self.input.inventory.nodes.get(&id) else {
@@ -197,9 +197,12 @@ impl<'a> PlanContext<'a> {
                     let deletes_disk = self.input.cluster.deletes_disks && member.damaged_ms == 0;
                     // A node that never registered has no data, but its volume may use up a quota.
                     let deletes_disk = deletes_disk || member.incarnation == 0;
-                    plan.steps.push(Step::Forget { id, deletes_disk });
+                    plan.steps
+                        .push(Step::Platform(Action::Forget { id, deletes_disk }));
                 }
-                Phase::Starting | Phase::Running => plan.steps.push(Step::Stop(id)),
+                Phase::Starting | Phase::Running => {
+                    plan.steps.push(Step::Platform(Action::Stop(id)))
+                }
             }
             plan.leaving.push(member.name.clone());
         }
@@ -236,7 +239,7 @@ impl<'a> PlanContext<'a> {
                 Disk::Empty if self.input.inventory.volume_deleted.contains(&id) => {}
                 Disk::Empty if entry.member.incarnation > 0 => plan.identity_lost.push(id),
                 Disk::Empty | Disk::Used if is_described => {
-                    plan.steps.push(Step::Start { id, revision });
+                    plan.steps.push(self.input.start(id, revision));
                 }
                 Disk::Empty | Disk::Used | Disk::Unknown => {}
             }
@@ -295,10 +298,10 @@ impl<'a> PlanContext<'a> {
             let cluster_id = identity
                 .map(|identity| identity.cluster_id.clone())
                 .unwrap_or_default();
-            plan.steps.push(Step::Prepare {
+            plan.steps.push(Step::Platform(Action::Prepare {
                 cluster_id,
                 members,
-            });
+            }));
         }
         // These objects were prepared for a larger spec before the bootstrap. Once they have IDs,
         // they leave like any other node.
@@ -330,7 +333,7 @@ impl<'a> PlanContext<'a> {
     fn nodes_to_create(&self) -> impl Iterator<Item = (&Vacancy, &Node)> {
         let free = self.known.nodes.iter().filter(|member| {
             let object = self.input.inventory.nodes.get(&NodeId(member.id));
-            member.state != "Removed" && Entry { member, object }.is_free()
+            member.state() != MembershipState::Removed && Entry { member, object }.is_free()
         });
         self.membership.join.iter().zip(free)
     }
@@ -478,8 +481,10 @@ impl<'a> PlanContext<'a> {
             let is_leaving = !self.membership.keep.contains_key(&id);
             if is_leaving && active(Mutant::DeletesBeforeDrained) {
                 let deletes_disk = self.input.cluster.deletes_disks;
-                plan.steps
-                    .extend([Step::Stop(id), Step::Forget { id, deletes_disk }]);
+                plan.steps.extend([
+                    Step::Platform(Action::Stop(id)),
+                    Step::Platform(Action::Forget { id, deletes_disk }),
+                ]);
             }
             let should_drain = is_leaving || self.has_drain_request(id);
             match (should_drain, entry.is_draining()) {
@@ -520,7 +525,9 @@ impl<'a> PlanContext<'a> {
                         _ if entry.member.failed => Some(Step::Remove(id)),
                         // The metadata may be from before a drain was cancelled and begun again.
                         Some(Phase::Running) if self.reports_replicas(id) => None,
-                        Some(Phase::Starting | Phase::Running) => Some(Step::Stop(id)),
+                        Some(Phase::Starting | Phase::Running) => {
+                            Some(Step::Platform(Action::Stop(id)))
+                        }
                         Some(Phase::Terminating) => None,
                         Some(Phase::Absent | Phase::Unknown) | None => Some(Step::Remove(id)),
                     });
@@ -606,7 +613,7 @@ impl<'a> PlanContext<'a> {
     fn down_node_blocker(&self, candidate: NodeId) -> Option<String> {
         let is_down = |id: &NodeId| {
             let entry = &self.nodes[id];
-            *id != candidate && entry.member.state == "Down" && entry.holds_data()
+            *id != candidate && entry.member.state() == MembershipState::Down && entry.holds_data()
         };
         let staying = self.membership.keep.keys().copied();
         let down: BTreeSet<NodeId> = staying.filter(is_down).collect();
@@ -834,7 +841,7 @@ impl Entry<'_> {
             && self.member.peer_address.is_empty()
             && self.member.incarnation == 0
             && self.member.tokens.is_empty()
-            && self.member.state == "Joining"
+            && self.member.state() == MembershipState::Joining
     }
 
     pub fn zone(&self) -> &str {
@@ -843,14 +850,14 @@ impl Entry<'_> {
     }
 
     pub fn is_draining(&self) -> bool {
-        self.member.state == "Draining"
+        self.member.state() == MembershipState::Draining
     }
 
     /// Whether the node is up and not stopping. A drained node whose drain was cancelled may
     /// already be stopping. If the platform cannot tell, the metadata decides.
     fn serves(&self) -> bool {
         let stays = |object: &NodeObject| matches!(object.phase, Phase::Running | Phase::Unknown);
-        self.member.state == "Up" && self.object.is_some_and(stays)
+        self.member.state() == MembershipState::Up && self.object.is_some_and(stays)
     }
 
     /// Whether the ring places data on this node.
@@ -869,8 +876,8 @@ fn needs_replacement(input: &PlanInput<'_>, id: NodeId) -> bool {
 /// finds it down for too long and other nodes have its data, or if it is down and either its disk
 /// is gone or its replacement was requested, with a confirmation if that may discard writes.
 fn is_lost(input: &PlanInput<'_>, id: NodeId, member: &Node) -> bool {
-    let is_down =
-        member.state == "Down" || (member.state == "Draining" && member.down_since_ms > 0);
+    let is_down = member.state() == MembershipState::Down
+        || (member.state() == MembershipState::Draining && member.down_since_ms > 0);
     let object = input.inventory.nodes.get(&id);
     let has_deleted_volume = input.inventory.volume_deleted.contains(&id);
     let has_no_disk = |object: &NodeObject| {

@@ -20,12 +20,11 @@ pub fn initial(cluster: &Cluster) -> Vec<DesiredMember> {
         .collect()
 }
 
-/// Whether a node may be an initial member. If the identity lists none, every prepared node may be.
+/// Whether a node may be an initial member.
 #[must_use]
 pub fn may_be_initial_member(inventory: &Inventory, id: NodeId) -> bool {
     let identity = inventory.identity.as_ref();
-    identity
-        .is_none_or(|kept| kept.initial_members.is_empty() || kept.initial_members.contains(&id))
+    identity.is_none_or(|kept| kept.initial_members.contains(&id))
 }
 
 /// Returns the initial members. They follow the spec until the identity is marked as formed, and

@@ -1,8 +1,10 @@
 //! The entry point of the planner, which selects the phase that a cluster is in.
 
+use kv_ring::NodeId;
+
 use super::{Blocked, Plan, Step, bootstrap, hibernation, lifecycle, regions, rotation};
 use crate::model::operations::OperationRequests;
-use crate::model::{Cluster, ClusterView, Disk, Inventory, NodeObject, Phase, windows};
+use crate::model::{Action, Cluster, ClusterView, Disk, Inventory, NodeObject, Phase, windows};
 
 /// The input of the planners.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,15 @@ impl PlanInput<'_> {
         node.phase == Phase::Absent || (node.phase == Phase::Starting && is_outdated && has_pods)
     }
 
+    /// Returns the step that starts a node with this revision.
+    pub(super) fn start(&self, id: NodeId, revision: String) -> Step {
+        Step::Platform(Action::Start {
+            id,
+            revision,
+            drain_seconds: self.cluster.drain_seconds,
+        })
+    }
+
     /// Describes the next maintenance window, for a message.
     pub(super) fn window(&self) -> Option<String> {
         let time = self.next_window()?;
@@ -79,9 +90,9 @@ pub fn plan(input: &PlanInput<'_>) -> Plan {
             };
         }
         let mut plan = Plan::default();
-        plan.steps.push(Step::KeepIdentity {
+        plan.steps.push(Step::Platform(Action::KeepIdentity {
             cluster_id: fresh_id.to_owned(),
-        });
+        }));
         bootstrap::new_cluster(input, fresh_id, false, &mut plan);
         return plan;
     };
@@ -89,10 +100,10 @@ pub fn plan(input: &PlanInput<'_>) -> Plan {
     let may_have_data = |node: &NodeObject| node.disk != Disk::Empty || node.phase != Phase::Absent;
     if identity.is_formed && !inventory.nodes.values().any(may_have_data) {
         if operations.reinitialize.as_ref() == Some(&cluster_id) && fresh_id != cluster_id {
-            let reinitialize = Step::Reinitialize {
+            let reinitialize = Step::Platform(Action::Reinitialize {
                 old_id: cluster_id,
                 cluster_id: fresh_id.to_owned(),
-            };
+            });
             return Plan {
                 steps: vec![reinitialize],
                 ..Plan::default()

@@ -177,7 +177,7 @@ fn waiting(context: &PlanContext<'_>, outdated: &[NodeId]) -> Option<Waiting> {
 fn rings(
     context: &PlanContext<'_>,
     members: &[DesiredMember],
-) -> Result<(Ring, Ring), kv_ring::Error> {
+) -> Result<(Ring, Ring), tokens::Error> {
     let before = tokens::ring(context.known)?;
     let weight = |group: &str| {
         context

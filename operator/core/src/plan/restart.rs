@@ -296,7 +296,8 @@ fn differs(context: &PlanContext<'_>, id: NodeId) -> bool {
 mod tests {
     use kv_crd::{KvCluster, KvClusterSpec};
     use kv_proto::admin::{
-        GetClusterResponse, GetIdentityResponse, GetNodeStatusResponse, Node, RestartLock,
+        GetClusterResponse, GetIdentityResponse, GetNodeStatusResponse, MembershipState, Node,
+        RestartLock,
     };
 
     use super::*;
@@ -346,7 +347,9 @@ mod tests {
             name: format!("rides-{id}"),
             zone: zone.into(),
             weight: 1,
-            state: down(id).map_or("Up", |_| "Down").into(),
+            state: down(id)
+                .map_or(MembershipState::Up, |_| MembershipState::Down)
+                .into(),
             down_since_ms: down(id).map_or(0, |down| down.since_ms),
             incarnation: 1,
             ..Node::default()

@@ -20,11 +20,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kv_proto::admin::MembershipState;
 use kv_ring::NodeId;
 
 use super::{Activity, Plan, PlanInput, Step, regions};
 use crate::model::tls::{Policy, Trust, UserProvidedCa, is_due};
-use crate::model::{ClusterView, Phase, RotationStep};
+use crate::model::{Action, ClusterView, Phase, RotationStep};
 
 /// The maximum number of nodes that a message names.
 const NAMES_MAX: usize = 5;
@@ -41,14 +42,12 @@ pub(super) struct Holder {
 enum State {
     /// The node has just reported its certificates.
     Reports(Report),
-    /// The node's current response is late.
+    /// The node's current response is late, or names no certificates.
     Late,
     /// The process is running or starting, but does not respond.
     Unresponsive,
     /// The process is not running, or its state is unknown.
     Down,
-    /// The node's version is too old to report its certificates.
-    TooOld,
 }
 
 /// The certificates that a node has loaded.
@@ -123,7 +122,12 @@ pub(super) fn rotate(input: &PlanInput<'_>, plan: &mut Plan) {
             ));
         }
     }
-    plan.steps.extend(steps.into_iter().map(Step::RotationStep));
+    plan.steps.extend(
+        steps
+            .into_iter()
+            .map(Action::RotationStep)
+            .map(Step::Platform),
+    );
     plan.certificates = stage;
     if stage.is_some() {
         let certificates = Activity::Certificates;
@@ -175,7 +179,7 @@ fn holders(input: &PlanInput<'_>) -> BTreeMap<NodeId, Holder> {
     // A failed node that a quorum needs is readmitted if it returns, so it must trust the current
     // CA.
     let (gone, members): (Vec<_>, Vec<_>) = members.partition(|member| {
-        member.state == "Removed" || (member.failed && !member.failed_but_needed)
+        member.state() == MembershipState::Removed || (member.failed && !member.failed_but_needed)
     });
     let gone: BTreeSet<u64> = gone.into_iter().map(|member| member.id).collect();
     // A node may be running even if the platform does not show it.
@@ -197,7 +201,7 @@ fn holders(input: &PlanInput<'_>) -> BTreeMap<NodeId, Holder> {
                 (Some(node), _) => node.status.as_ref().map_or(State::Late, |status| {
                     let cas: BTreeSet<String> = status.ca_fingerprints.iter().cloned().collect();
                     if cas.is_empty() {
-                        return State::TooOld;
+                        return State::Late;
                     }
                     State::Reports(Report {
                         cas,
@@ -328,18 +332,10 @@ fn waiting(behind: &BTreeSet<NodeId>, holders: &BTreeMap<NodeId, Holder>) -> Opt
             .collect()
     };
     let down: Vec<&str> = [of(&State::Down), of(&State::Unresponsive)].concat();
-    if !down.is_empty() {
-        return Some(format!(
+    (!down.is_empty()).then(|| {
+        format!(
             "CA rotation is waiting for {} to come back or be replaced",
             named(&down)
-        ));
-    }
-    let too_old = of(&State::TooOld);
-    (!too_old.is_empty()).then(|| {
-        format!(
-            "CA rotation is waiting for {} to be upgraded to a version that reports its \
-             certificates",
-            named(&too_old)
         )
     })
 }

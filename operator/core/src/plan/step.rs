@@ -1,48 +1,19 @@
 //! The result of the planner: the steps to take, and the reasons why others must wait.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use kv_proto::admin::{RegionSettings, Settings};
 use kv_ring::NodeId;
 
 use super::regions::PeerProblem;
 use super::tokens::RingChange;
-use crate::model::{DesiredMember, RotationStep};
+use crate::model::{Action, RotationStep};
 
 /// One step of a plan.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Stores the cluster's identity permanently, outside the nodes.
-    KeepIdentity {
-        /// The ID of the new cluster.
-        cluster_id: String,
-    },
-    /// Retires the remains of a lost cluster and stores a new identity.
-    Reinitialize {
-        /// The ID of the lost cluster.
-        old_id: String,
-        /// The ID of the new cluster.
-        cluster_id: String,
-    },
-    /// Creates the addresses, certificates, configuration and disks that nodes need to start.
-    Prepare {
-        /// The ID of the cluster.
-        cluster_id: String,
-        /// The nodes to prepare.
-        members: Vec<DesiredMember>,
-    },
-    /// Starts a node's process and records its revision.
-    Start {
-        /// The node to start.
-        id: NodeId,
-        /// The revision of its node group.
-        revision: String,
-    },
-    /// Records that nodes may hold data from now on.
-    MarkFormed {
-        /// The initial members.
-        initial_members: BTreeSet<NodeId>,
-    },
+    /// An action of the platform. A restart needs the lock, so it is planned as [`Step::Restart`].
+    Platform(Action),
     /// Creates the cluster with a single call to one node.
     Bootstrap {
         /// The node with the lowest id.
@@ -77,15 +48,6 @@ pub enum Step {
     },
     /// Marks an empty node as removed.
     Remove(NodeId),
-    /// Stops the process of an empty or removed node, or of any node for a hibernation.
-    Stop(NodeId),
-    /// Deletes the objects of a removed node.
-    Forget {
-        /// The removed node.
-        id: NodeId,
-        /// Whether its disk is deleted too. Otherwise the disk is retired and kept.
-        deletes_disk: bool,
-    },
     /// Requests the restart lock, and restarts the node if the lock is granted.
     Restart {
         /// The node to restart.
@@ -104,8 +66,6 @@ pub enum Step {
     },
     /// Enables the formats of this cluster version.
     RaiseVersion(u32),
-    /// Renews certificates or rotates the CA.
-    RotationStep(RotationStep),
 }
 
 /// The reason why no step may be taken.
@@ -204,8 +164,8 @@ impl Plan {
     #[must_use]
     pub fn only_retries(&self) -> bool {
         self.steps.iter().all(|step| match step {
-            Step::Start { .. } => true,
-            Step::RotationStep(RotationStep::Distribute(_)) => {
+            Step::Platform(Action::Start { .. }) => true,
+            Step::Platform(Action::RotationStep(RotationStep::Distribute(_))) => {
                 self.activity != Some(Activity::Certificates)
             }
             _ => false,

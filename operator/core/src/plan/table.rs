@@ -23,7 +23,7 @@ use kube::ResourceExt;
 use kv_crd::table_settings::Managed;
 use kv_crd::{
     BillingMode, KvTable, ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin,
-    TableReplication,
+    TableReplication, TableState,
 };
 
 use super::table_settings::{Comparison, SettingChange};
@@ -70,19 +70,6 @@ pub struct Declared {
     pub rejected: Vec<Change>,
 }
 
-/// The status of a table in the DynamoDB API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    /// The table is being created.
-    Creating,
-    /// The table is serving.
-    Active,
-    /// The table is serving while it is being updated.
-    Updating,
-    /// The table is being deleted.
-    Deleting,
-}
-
 /// A table as the nodes describe it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedTable {
@@ -91,7 +78,7 @@ pub struct ObservedTable {
     /// The ARN of the table.
     pub arn: String,
     /// The status of the table.
-    pub state: State,
+    pub state: TableState,
     /// The primary key.
     pub keys: TableKeys,
     /// The billing settings.
@@ -140,7 +127,7 @@ pub enum Change {
 
 /// The next step for a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum TableStep {
     /// Create the table.
     Create,
     /// Reconcile again soon.
@@ -238,17 +225,17 @@ impl Declared {
 
     /// Returns the next step.
     #[must_use]
-    pub fn step(&self, found: Option<&ObservedTable>) -> Step {
+    pub fn step(&self, found: Option<&ObservedTable>) -> TableStep {
         let Some(found) = found else {
             return self
                 .why_not_create()
-                .map_or(Step::Create, Step::AwaitReplica);
+                .map_or(TableStep::Create, TableStep::AwaitReplica);
         };
-        if found.state == State::Deleting {
-            return Step::Wait;
+        if found.state == TableState::Deleting {
+            return TableStep::Wait;
         }
         if found.keys != self.keys {
-            return Step::Drifted(format!(
+            return TableStep::Drifted(format!(
                 "table {} has {}, but spec.keys declares {}; recreate the KvTable with matching \
                  keys or another tableName, or delete the table, which destroys its items",
                 self.name,
@@ -256,14 +243,14 @@ impl Declared {
                 describe_keys(&self.keys)
             ));
         }
-        if found.state == State::Creating {
-            return Step::Wait;
+        if found.state == TableState::Creating {
+            return TableStep::Wait;
         }
         let settings = Comparison::new(&self.settings, &found.settings, &found.id);
         let mut changes = self.differences(found, &settings);
         changes.retain(|change| !self.rejected.contains(change));
         if let Some(change) = changes.iter().find(|change| accepts(found, change)) {
-            return Step::Change(change.clone());
+            return TableStep::Change(change.clone());
         }
         let building = found.settings.changing_index();
         let is_building = building.is_some_and(|index| {
@@ -272,11 +259,13 @@ impl Declared {
         });
         match self.replica_step(found) {
             // A replica that is stuck keeps the table updating, so its removal cannot wait.
-            Step::Change(Change::AddReplica(_)) if building.is_some() => Step::Wait,
-            Step::Change(change) if !self.rejected.contains(&change) => Step::Change(change),
-            _ if is_building || !changes.is_empty() => Step::Wait,
-            Step::Change(_) => Step::Done,
-            other => settings.conflict().map_or(other, Step::IndexDiffers),
+            TableStep::Change(Change::AddReplica(_)) if building.is_some() => TableStep::Wait,
+            TableStep::Change(change) if !self.rejected.contains(&change) => {
+                TableStep::Change(change)
+            }
+            _ if is_building || !changes.is_empty() => TableStep::Wait,
+            TableStep::Change(_) => TableStep::Done,
+            other => settings.conflict().map_or(other, TableStep::IndexDiffers),
         }
     }
 
@@ -333,13 +322,15 @@ impl Declared {
 
     /// Returns the next step for the replicas. A removal does not wait for other replicas, because
     /// the removed region may be the one that keeps them from becoming active.
-    fn replica_step(&self, found: &ObservedTable) -> Step {
+    fn replica_step(&self, found: &ObservedTable) -> TableStep {
         let Some(wanted) = &self.replicas else {
-            return Step::Done;
+            return TableStep::Done;
         };
         let why_not_manage = self.why_not_manage();
         let surplus: Vec<&String> = (found.replicas.iter())
-            .filter(|replica| !wanted.contains(&replica.region) && replica.status != "DELETING")
+            .filter(|replica| {
+                !wanted.contains(&replica.region) && replica.status != TableState::Deleting
+            })
             .map(|replica| &replica.region)
             .collect();
         let mut candidates = surplus.iter().copied();
@@ -352,33 +343,34 @@ impl Declared {
             // A misspelled region looks like a removal and an addition. Only the latter would fail.
             let mut missing = wanted.iter().filter(is_missing);
             if let Some(unknown) = missing.find(|region| !self.peers.contains(region)) {
-                return Step::ReplicasDiffer(format!(
+                return TableStep::ReplicasDiffer(format!(
                     "spec.replicas lists {unknown}, which is not a peer of the cluster; the \
                      replica in {region} is not removed until that is corrected"
                 ));
             }
-            return Step::Change(if self.deletes_data && self.is_owned(found) {
+            return TableStep::Change(if self.deletes_data && self.is_owned(found) {
                 Change::DeleteReplica(region.clone())
             } else {
                 Change::DetachReplica(region.clone())
             });
         }
-        let is_changing =
-            |replica: &ReplicaStatus| matches!(&*replica.status, "CREATING" | "DELETING");
+        let is_changing = |replica: &ReplicaStatus| {
+            matches!(replica.status, TableState::Creating | TableState::Deleting)
+        };
         let missing = wanted.iter().find(is_missing);
         match (missing, surplus.first(), why_not_manage) {
-            _ if found.replicas.iter().any(is_changing) => Step::Wait,
-            (Some(_), _, _) if found.state != State::Active => Step::Wait,
-            (Some(region), _, None) => Step::Change(Change::AddReplica(region.clone())),
+            _ if found.replicas.iter().any(is_changing) => TableStep::Wait,
+            (Some(_), _, _) if found.state != TableState::Active => TableStep::Wait,
+            (Some(region), _, None) => TableStep::Change(Change::AddReplica(region.clone())),
             (Some(region), _, Some(why)) => {
-                Step::ReplicasDiffer(format!("the table has no replica in {region}: {why}"))
+                TableStep::ReplicasDiffer(format!("the table has no replica in {region}: {why}"))
             }
-            (None, Some(region), why) => Step::ReplicasDiffer(format!(
+            (None, Some(region), why) => TableStep::ReplicasDiffer(format!(
                 "the table has a replica in {region}, which spec.replicas does not list: {}",
                 why.as_deref()
                     .unwrap_or("list it, or remove it with UpdateTable, which destroys that copy")
             )),
-            (None, None, _) => Step::Done,
+            (None, None, _) => TableStep::Done,
         }
     }
 
@@ -431,12 +423,12 @@ impl Declared {
         };
         match found.state {
             // Another region has created this table as a replica, and may never finish it.
-            State::Creating if !found.replicas.is_empty() => Finalization::Release,
+            TableState::Creating if !found.replicas.is_empty() => Finalization::Release,
             // The owner tag is visible only once the table has been created.
-            State::Creating => Finalization::Wait,
+            TableState::Creating => Finalization::Wait,
             // Wait for the deletion, so that a new `KvTable` of the same name finds no table.
-            State::Deleting if found.keys == self.keys => Finalization::Wait,
-            State::Active | State::Updating if self.is_owned(found) => {
+            TableState::Deleting if found.keys == self.keys => Finalization::Wait,
+            TableState::Active | TableState::Updating if self.is_owned(found) => {
                 if let Some(successor) = successor {
                     // A successor that does not fit is told to recreate itself. As the owner, it
                     // would then delete the table.
@@ -452,7 +444,9 @@ impl Declared {
                     Finalization::Delete
                 }
             }
-            State::Active | State::Updating | State::Deleting => Finalization::Release,
+            TableState::Active | TableState::Updating | TableState::Deleting => {
+                Finalization::Release
+            }
         }
     }
 }
@@ -465,7 +459,7 @@ fn accepts(found: &ObservedTable, change: &Change) -> bool {
         (Change::Protection(_) | Change::Setting(Policy(_) | Tag(_) | Untag(_)), _) => true,
         (Change::Setting(DeleteIndex(index)), Some(changing)) => changing.name == index.name,
         (Change::Setting(CreateIndex(_)), Some(_)) => false,
-        _ => found.state == State::Active,
+        _ => found.state == TableState::Active,
     }
 }
 
@@ -503,19 +497,6 @@ impl std::fmt::Display for Change {
             Self::DeleteReplica(region) => {
                 write!(f, "replication with {region} to off (deleting its copy)")
             }
-        }
-    }
-}
-
-impl State {
-    /// Returns the name in the DynamoDB API.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Creating => "CREATING",
-            Self::Active => "ACTIVE",
-            Self::Updating => "UPDATING",
-            Self::Deleting => "DELETING",
         }
     }
 }
@@ -575,7 +556,7 @@ mod tests {
         }
     }
 
-    fn found(state: State, owner: Option<&str>) -> ObservedTable {
+    fn found(state: TableState, owner: Option<&str>) -> ObservedTable {
         ObservedTable {
             replication: TableReplication::default(),
             id: "id-1".into(),
@@ -595,12 +576,12 @@ mod tests {
     #[test]
     fn changes_recovery_only_if_it_is_declared() {
         for (wanted, days, expected) in [
-            (None, 7, Step::Done),
-            (Some(7), 7, Step::Done),
-            (Some(35), 0, Step::Change(Change::Recovery(35))),
-            (Some(0), 7, Step::Change(Change::Recovery(0))),
+            (None, 7, TableStep::Done),
+            (Some(7), 7, TableStep::Done),
+            (Some(35), 0, TableStep::Change(Change::Recovery(35))),
+            (Some(0), 7, TableStep::Change(Change::Recovery(0))),
         ] {
-            let (mut declared, mut found) = (declared(), found(State::Active, None));
+            let (mut declared, mut found) = (declared(), found(TableState::Active, None));
             (declared.recovery_days, found.recovery_days) = (wanted, days);
             assert_eq!(declared.step(Some(&found)), expected);
         }
@@ -615,26 +596,26 @@ mod tests {
             replicas: Some(vec!["west".into()]),
             ..declared()
         };
-        let existing = found(State::Active, None);
-        while let Step::Change(change) = wanted.step(Some(&existing)) {
+        let existing = found(TableState::Active, None);
+        while let TableStep::Change(change) = wanted.step(Some(&existing)) {
             assert!(!wanted.rejected.contains(&change), "{change}");
             wanted.rejected.push(change);
         }
         assert_eq!(wanted.rejected.len(), 4, "{:?}", wanted.rejected);
-        assert_eq!(wanted.step(Some(&existing)), Step::Done);
+        assert_eq!(wanted.step(Some(&existing)), TableStep::Done);
     }
 
     #[test]
     fn creates_a_missing_table_and_adopts_a_matching_one() {
         let wanted = declared();
-        assert_eq!(wanted.step(None), Step::Create);
+        assert_eq!(wanted.step(None), TableStep::Create);
         for (owner, origin) in [
             (Some("uid-1"), TableOrigin::Created),
             (Some("uid-0"), TableOrigin::Adopted),
             (None, TableOrigin::Adopted),
         ] {
-            let existing = found(State::Active, owner);
-            assert_eq!(wanted.step(Some(&existing)), Step::Done);
+            let existing = found(TableState::Active, owner);
+            assert_eq!(wanted.step(Some(&existing)), TableStep::Done);
             assert_eq!(wanted.origin(&existing), origin, "{owner:?}");
         }
         // A `KvTable` without a UID owns no table.
@@ -642,7 +623,7 @@ mod tests {
             owner: String::new(),
             ..declared()
         };
-        assert!(!without_uid.is_owned(&found(State::Active, Some(""))));
+        assert!(!without_uid.is_owned(&found(TableState::Active, Some(""))));
     }
 
     #[test]
@@ -650,9 +631,9 @@ mod tests {
         let existing = ObservedTable {
             replicas: vec![ReplicaStatus {
                 region: "west".into(),
-                status: "CREATING".into(),
+                status: TableState::Creating,
             }],
-            ..found(State::Updating, None)
+            ..found(TableState::Updating, None)
         };
         let step = |replicas| {
             let wanted = Declared {
@@ -662,10 +643,10 @@ mod tests {
             };
             wanted.step(Some(&existing))
         };
-        let removal = Step::Change(Change::DetachReplica("west".into()));
+        let removal = TableStep::Change(Change::DetachReplica("west".into()));
         assert_eq!(step(Some(Vec::new())), removal);
-        assert_eq!(step(Some(vec!["west".into()])), Step::Wait);
-        assert_eq!(step(None), Step::Wait);
+        assert_eq!(step(Some(vec!["west".into()])), TableStep::Wait);
+        assert_eq!(step(None), TableStep::Wait);
     }
 
     #[test]
@@ -680,7 +661,11 @@ mod tests {
             (key("pk", KeyType::String), Some(key("sk", KeyType::String))),
         ];
         for (partition, sort) in others {
-            for state in [State::Creating, State::Active, State::Updating] {
+            for state in [
+                TableState::Creating,
+                TableState::Active,
+                TableState::Updating,
+            ] {
                 let existing = ObservedTable {
                     keys: TableKeys {
                         partition: partition.clone(),
@@ -688,7 +673,7 @@ mod tests {
                     },
                     ..found(state, Some("uid-1"))
                 };
-                let Step::Drifted(why) = wanted.step(Some(&existing)) else {
+                let TableStep::Drifted(why) = wanted.step(Some(&existing)) else {
                     panic!("no drift reported for {existing:?}");
                 };
                 assert!(why.contains("pk (S) and no sort key"), "{why}");
@@ -705,10 +690,10 @@ mod tests {
             deletion_protection: Some(true),
             ..declared()
         };
-        let mut existing = found(State::Active, None);
+        let mut existing = found(TableState::Active, None);
         existing.time_to_live = Some("old".into());
         let mut done = Vec::new();
-        while let Step::Change(change) = wanted.step(Some(&existing)) {
+        while let TableStep::Change(change) = wanted.step(Some(&existing)) {
             match &change {
                 Change::Billing(billing) => existing.billing = *billing,
                 Change::Recovery(days) => existing.recovery_days = *days,
@@ -729,48 +714,55 @@ mod tests {
                 "the TTL attribute to until"
             ]
         );
-        assert_eq!(wanted.step(Some(&existing)), Step::Done);
+        assert_eq!(wanted.step(Some(&existing)), TableStep::Done);
         // Undeclared settings are ignored.
-        assert_eq!(declared().step(Some(&existing)), Step::Done);
+        assert_eq!(declared().step(Some(&existing)), TableStep::Done);
         // A TTL that the spec has dropped stops deleting items.
         let mut reverted = declared();
         reverted.settings.managed = Some((existing.id.clone(), wanted.managed(&existing)));
-        let stop = Step::Change(Change::StopExpiry("until".into()));
+        let stop = TableStep::Change(Change::StopExpiry("until".into()));
         assert_eq!(reverted.step(Some(&existing)), stop);
     }
 
     #[test]
     fn changes_one_replica_at_a_time_and_deletes_only_with_the_policy() {
-        let step = |wanted: &[&str], existing: &[(&str, &str)], deletes_data, owner| {
+        let step = |wanted: &[&str], existing: &[(&str, TableState)], deletes_data, owner| {
             let wanted = Declared {
                 replicas: Some(wanted.iter().map(|&region| region.to_owned()).collect()),
                 deletes_data,
                 ..declared()
             };
-            let replica = |&(region, status): &(&str, &str)| ReplicaStatus {
+            let replica = |&(region, status): &(&str, TableState)| ReplicaStatus {
                 region: region.into(),
-                status: status.into(),
+                status,
             };
             let existing = ObservedTable {
                 replicas: existing.iter().map(replica).collect(),
-                ..found(State::Active, Some(owner))
+                ..found(TableState::Active, Some(owner))
             };
-            assert_eq!(declared().step(Some(&existing)), Step::Done, "undeclared");
+            assert_eq!(
+                declared().step(Some(&existing)),
+                TableStep::Done,
+                "undeclared"
+            );
             wanted.step(Some(&existing))
         };
-        let west = |change: fn(String) -> Change| Step::Change(change("west".into()));
-        let (active, creating) = ([("west", "ACTIVE")], [("west", "CREATING")]);
+        let west = |change: fn(String) -> Change| TableStep::Change(change("west".into()));
+        let (active, creating) = (
+            [("west", TableState::Active)],
+            [("west", TableState::Creating)],
+        );
         for (wanted, existing, expected) in [
             (&["east", "west"][..], &[][..], west(Change::AddReplica)),
-            (&["west", "north"], &creating, Step::Wait),
-            (&["east", "west"], &active, Step::Done),
+            (&["west", "north"], &creating, TableStep::Wait),
+            (&["east", "west"], &active, TableStep::Done),
             (&["north"], &creating, west(Change::DetachReplica)),
-            (&[], &[("west", "DELETING")], Step::Wait),
+            (&[], &[("west", TableState::Deleting)], TableStep::Wait),
         ] {
             assert_eq!(step(wanted, existing, false, "uid-1"), expected);
         }
         let misspelled = step(&["east", "wset"], &active, true, "uid-1");
-        assert!(matches!(misspelled, Step::ReplicasDiffer(why) if why.contains("wset")));
+        assert!(matches!(misspelled, TableStep::ReplicasDiffer(why) if why.contains("wset")));
         assert_eq!(
             step(&[], &active, true, "uid-1"),
             west(Change::DeleteReplica)
@@ -791,7 +783,7 @@ mod tests {
         };
         let existing = ObservedTable {
             replication: leaderless(Some(2)),
-            ..found(State::Active, None)
+            ..found(TableState::Active, None)
         };
         let step = |w| {
             let wanted = Declared {
@@ -800,9 +792,9 @@ mod tests {
             };
             wanted.step(Some(&existing))
         };
-        assert_eq!(step(None), Step::Done);
+        assert_eq!(step(None), TableStep::Done);
         let change = Change::Replication(existing.arn.clone(), leaderless(Some(1)));
-        assert_eq!(step(Some(1)), Step::Change(change));
+        assert_eq!(step(Some(1)), TableStep::Change(change));
     }
 
     fn shared(region: &str, before: &[&str], now: &[&str]) -> Declared {
@@ -818,11 +810,11 @@ mod tests {
     fn with_replicas(regions: &[&str]) -> ObservedTable {
         let replica = |&region: &&str| ReplicaStatus {
             region: region.into(),
-            status: "ACTIVE".into(),
+            status: TableState::Active,
         };
         ObservedTable {
             replicas: regions.iter().map(replica).collect(),
-            ..found(State::Active, None)
+            ..found(TableState::Active, None)
         }
     }
 
@@ -832,19 +824,25 @@ mod tests {
             time_to_live: Some("until".into()),
             ..shared(region, &[], &["east", "west"])
         };
-        assert_eq!(of("east").step(None), Step::Create);
+        assert_eq!(of("east").step(None), TableStep::Create);
         let step = of("west").step(None);
-        assert!(matches!(&step, Step::AwaitReplica(why) if why.contains("east")));
+        assert!(matches!(&step, TableStep::AwaitReplica(why) if why.contains("east")));
         assert_eq!(
             of("east").step(Some(&with_replicas(&["west"]))),
-            Step::Change(Change::StartExpiry("until".into()))
+            TableStep::Change(Change::StartExpiry("until".into()))
         );
-        assert_eq!(of("west").step(Some(&with_replicas(&["east"]))), Step::Done);
+        assert_eq!(
+            of("west").step(Some(&with_replicas(&["east"]))),
+            TableStep::Done
+        );
         let without_region = Declared {
             region: None,
             ..of("west")
         };
-        assert!(matches!(without_region.step(None), Step::AwaitReplica(_)));
+        assert!(matches!(
+            without_region.step(None),
+            TableStep::AwaitReplica(_)
+        ));
     }
 
     #[test]
@@ -854,7 +852,7 @@ mod tests {
             ..shared("west", &[], &["east", "west"])
         };
         let step = west.step(Some(&with_replicas(&["east"])));
-        assert_eq!(step, Step::Change(Change::Recovery(7)));
+        assert_eq!(step, TableStep::Change(Change::Recovery(7)));
     }
 
     #[test]
@@ -872,15 +870,15 @@ mod tests {
             (shared("west", two, &[]), &["east"][..]),
         ] {
             let step = wanted.step(Some(&with_replicas(existing)));
-            assert!(matches!(step, Step::ReplicasDiffer(_)), "{wanted:?}");
+            assert!(matches!(step, TableStep::ReplicasDiffer(_)), "{wanted:?}");
         }
         assert_eq!(
             shared("east", three, two).step(Some(&with_replicas(&["west", "north"]))),
-            Step::Change(Change::DetachReplica("north".into()))
+            TableStep::Change(Change::DetachReplica("north".into()))
         );
         assert_eq!(
             shared("west", two, &["west"]).step(Some(&with_replicas(&["east"]))),
-            Step::Change(Change::DetachReplica("east".into()))
+            TableStep::Change(Change::DetachReplica("east".into()))
         );
     }
 
@@ -890,13 +888,13 @@ mod tests {
             was_global: true,
             ..declared()
         };
-        assert!(matches!(wanted.step(None), Step::AwaitReplica(_)));
+        assert!(matches!(wanted.step(None), TableStep::AwaitReplica(_)));
     }
 
     #[test]
     fn a_joining_replica_does_not_hold_the_finalizer() {
         let joining = ObservedTable {
-            state: State::Creating,
+            state: TableState::Creating,
             ..with_replicas(&["west"])
         };
         assert_eq!(
@@ -910,9 +908,13 @@ mod tests {
         let mut wanted = declared();
         wanted.deletion_protection = Some(true);
         wanted.settings.policy = Some("a policy that the nodes reject".into());
-        for state in [State::Active, State::Updating] {
+        for state in [TableState::Active, TableState::Updating] {
             let step = wanted.step(Some(&found(state, None)));
-            assert_eq!(step, Step::Change(Change::Protection(true)), "{state:?}");
+            assert_eq!(
+                step,
+                TableStep::Change(Change::Protection(true)),
+                "{state:?}"
+            );
         }
     }
 
@@ -922,14 +924,18 @@ mod tests {
             billing: Some(provisioned(5, 5)),
             ..declared()
         };
-        for state in [State::Creating, State::Updating, State::Deleting] {
+        for state in [
+            TableState::Creating,
+            TableState::Updating,
+            TableState::Deleting,
+        ] {
             let existing = found(state, Some("uid-1"));
-            assert_eq!(wanted.step(Some(&existing)), Step::Wait, "{state:?}");
+            assert_eq!(wanted.step(Some(&existing)), TableStep::Wait, "{state:?}");
         }
-        let serving = found(State::Updating, None);
-        assert_eq!(declared().step(Some(&serving)), Step::Done);
-        let creating = found(State::Creating, None);
-        assert_eq!(declared().step(Some(&creating)), Step::Wait);
+        let serving = found(TableState::Updating, None);
+        assert_eq!(declared().step(Some(&serving)), TableStep::Done);
+        let creating = found(TableState::Creating, None);
+        assert_eq!(declared().step(Some(&creating)), TableStep::Wait);
     }
 
     #[test]
@@ -937,19 +943,19 @@ mod tests {
         let wanted = declared();
         for (existing, end) in [
             (None, Finalization::Release),
-            (Some(found(State::Creating, None)), Finalization::Wait),
-            (Some(found(State::Deleting, None)), Finalization::Wait),
-            (Some(found(State::Active, None)), Finalization::Release),
+            (Some(found(TableState::Creating, None)), Finalization::Wait),
+            (Some(found(TableState::Deleting, None)), Finalization::Wait),
+            (Some(found(TableState::Active, None)), Finalization::Release),
             (
-                Some(found(State::Active, Some("uid-0"))),
+                Some(found(TableState::Active, Some("uid-0"))),
                 Finalization::Release,
             ),
             (
-                Some(found(State::Active, Some("uid-1"))),
+                Some(found(TableState::Active, Some("uid-1"))),
                 Finalization::Delete,
             ),
             (
-                Some(found(State::Updating, Some("uid-1"))),
+                Some(found(TableState::Updating, Some("uid-1"))),
                 Finalization::Delete,
             ),
         ] {
@@ -960,7 +966,7 @@ mod tests {
             );
         }
         // A protected table is deleted only once the spec disables the protection.
-        let mut safe = found(State::Active, Some("uid-1"));
+        let mut safe = found(TableState::Active, Some("uid-1"));
         safe.deletion_protection = true;
         assert_eq!(
             wanted.finalize(Some(&safe), None),
@@ -972,14 +978,14 @@ mod tests {
             ..declared()
         };
         assert_eq!(open.finalize(Some(&safe), None), Finalization::Unprotect);
-        let mut other = found(State::Deleting, None);
+        let mut other = found(TableState::Deleting, None);
         other.keys.partition.name = "id".into();
         assert_eq!(wanted.finalize(Some(&other), None), Finalization::Release);
     }
 
     #[test]
     fn never_deletes_a_table_that_another_object_declares() {
-        let owned = found(State::Active, Some("uid-1"));
+        let owned = found(TableState::Active, Some("uid-1"));
         let mut successor = Declared {
             owner: "uid-2".into(),
             ..declared()

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use kv_crd::TableState;
 use kv_crd::table_settings::{Encryption, Managed, StreamView, TableClass, Throughput};
 
 use crate::model::table::{DeclaredSettings, Index, IndexKind, ObservedSettings};
@@ -151,7 +152,7 @@ impl<'a> Comparison<'a> {
         let dropped = self.found.indexes.iter().filter(|(index, status)| {
             self.managed.indexes.contains(&index.name)
                 && self.declared.index(&index.name).is_none()
-                && status.status != "DELETING"
+                && status.status != TableState::Deleting
         });
         let deletions = dropped.map(|(index, _)| SettingChange::DeleteIndex(index.clone()));
         deletions.collect()
@@ -226,7 +227,7 @@ impl<'a> Comparison<'a> {
                      the indexes that the table has"
                 )),
                 // It is created again once it is gone.
-                Some((_, status)) if status.status == "DELETING" => None,
+                Some((_, status)) if status.status == TableState::Deleting => None,
                 Some(_) => Some(format!(
                     "index {name} has other keys or another projection than declared, and these \
                      cannot change; declare the new index under another name"

@@ -1,18 +1,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_crd::{KvCluster, KvClusterSpec, NodeGroup};
-use kv_proto::admin::{GetClusterResponse, GetIdentityResponse, Node};
+use kv_proto::admin::{GetClusterResponse, GetIdentityResponse, MembershipState, Node};
 use kv_ring::NodeId;
 use kv_ring::{MemberState, NodeSpec, Ring};
 
 use super::membership::{ExistingMember, diff};
 use super::tokens::{MembershipChanges, change};
 use super::*;
-use crate::model::Defaults;
 use crate::model::WEIGHT_DEFAULT;
 use crate::model::operations::OperationRequests;
 use crate::model::tls::Trust;
 use crate::model::validate::validate;
+use crate::model::{Action, Defaults};
 use crate::model::{Addresses, ClusterIdentity, NodeView};
 use crate::model::{Cluster, ClusterView, Disk, Inventory, NodeObject, Phase, RotationStep};
 
@@ -50,7 +50,7 @@ fn inventory(formed: Option<bool>, nodes: impl IntoIterator<Item = NodeObject>) 
         identity: formed.map(|is_formed| ClusterIdentity {
             cluster_id: "c".into(),
             is_formed,
-            initial_members: BTreeSet::new(),
+            initial_members: (1..=3).map(NodeId).collect(),
         }),
         nodes: nodes.into_iter().map(|node| (node.id, node)).collect(),
         orphaned: None,
@@ -104,7 +104,7 @@ fn planned(inventory: &Inventory, view: &ClusterView) -> Plan {
 
 fn starts(plan: &Plan) -> Vec<u64> {
     let start = |step: &Step| match step {
-        Step::Start { id, .. } => Some(id.0),
+        Step::Platform(Action::Start { id, .. }) => Some(id.0),
         _ => None,
     };
     plan.steps.iter().filter_map(start).collect()
@@ -115,12 +115,12 @@ fn stores_the_identity_first() {
     let plan = planned(&inventory(None, []), &view(&[]));
     assert_eq!(
         plan.steps[0],
-        Step::KeepIdentity {
+        Step::Platform(Action::KeepIdentity {
             cluster_id: "new".into()
-        }
+        })
     );
     assert!(
-        matches!(&plan.steps[1], Step::Prepare { cluster_id, members } if cluster_id == "new" && members.len() == 3)
+        matches!(&plan.steps[1], Step::Platform(Action::Prepare { cluster_id, members }) if cluster_id == "new" && members.len() == 3)
     );
     assert_eq!(starts(&plan), [1, 2, 3]);
 }
@@ -139,9 +139,9 @@ fn bootstraps_only_if_all_nodes_respond_and_none_has_joined() {
     assert_eq!(
         steps(false, &[false; 3]),
         [
-            Step::MarkFormed {
+            Step::Platform(Action::MarkFormed {
                 initial_members: (1..=3).map(NodeId).collect()
-            },
+            }),
             bootstrap.clone()
         ]
     );
@@ -163,7 +163,7 @@ fn corrects_a_zone_only_before_the_bootstrap() {
         }
         let plan = planned(&inventory(Some(formed), nodes), &view(&[]));
         let members = plan.steps.into_iter().filter_map(|step| match step {
-            Step::Prepare { members, .. } => Some(members),
+            Step::Platform(Action::Prepare { members, .. }) => Some(members),
             _ => None,
         });
         let members = members.flatten().map(|member| (member.id.0, member.zone));
@@ -196,7 +196,7 @@ fn changes_the_cluster_only_if_a_member_responds() {
     view.cluster = Some(GetClusterResponse {
         nodes: vec![Node {
             id: 1,
-            state: "Up".into(),
+            state: MembershipState::Up.into(),
             incarnation: 1,
             ..Node::default()
         }],
@@ -213,7 +213,7 @@ fn reports_moves_that_wait_for_disk_space() {
     let member = |id| Node {
         id,
         name: format!("rides-{id}"),
-        state: "Up".into(),
+        state: MembershipState::Up.into(),
         incarnation: 1,
         low_space: id == 2,
         ..Node::default()
@@ -245,13 +245,13 @@ fn fourth_with(operations: &OperationRequests, phase: Phase, change: fn(&mut Nod
         zone: ["a", "b", "c", "a"][id as usize - 1].into(),
         host: "localhost".into(),
         weight: WEIGHT_DEFAULT,
-        state: "Up".into(),
+        state: MembershipState::Up.into(),
         incarnation: 1,
         replicas: 1,
         ..Node::default()
     };
     let mut nodes: Vec<Node> = (1..=4).map(member).collect();
-    (nodes[3].state, nodes[3].replicas) = ("Draining".into(), 0);
+    (nodes[3].state, nodes[3].replicas) = (MembershipState::Draining.into(), 0);
     change(&mut nodes[3]);
     let objects = nodes.iter().map(|node| NodeObject {
         zone: node.zone.clone(),
@@ -275,7 +275,9 @@ fn fourth_with(operations: &OperationRequests, phase: Phase, change: fn(&mut Nod
     });
     let fourth = Some(NodeId(4));
     let of_fourth = |step: &Step| match step {
-        Step::Start { id, .. } | Step::Stop(id) | Step::Remove(id) => Some(*id) == fourth,
+        Step::Platform(Action::Start { id, .. })
+        | Step::Platform(Action::Stop(id))
+        | Step::Remove(id) => Some(*id) == fourth,
         Step::Drain { id, lost, .. } => *lost && Some(*id) == fourth,
         _ => false,
     };
@@ -283,9 +285,35 @@ fn fourth_with(operations: &OperationRequests, phase: Phase, change: fn(&mut Nod
 }
 
 #[test]
+fn an_unknown_state_or_an_invalid_token_yields_no_ring() {
+    let ring = |state, token: &str| {
+        let node = Node {
+            id: 1,
+            zone: "a".into(),
+            host: "h".into(),
+            state,
+            tokens: vec![token.repeat(32)],
+            ..Node::default()
+        };
+        tokens::ring(&GetClusterResponse {
+            nodes: vec![node],
+            ..GetClusterResponse::default()
+        })
+    };
+    let up = MembershipState::Up.into();
+    assert!(ring(up, "f").is_ok());
+    assert!(matches!(ring(99, "f"), Err(tokens::Error::UnknownState(_))));
+    assert!(matches!(ring(up, "x"), Err(tokens::Error::InvalidToken(_))));
+    assert_eq!(fourth(Phase::Running, |node| node.state = 99), []);
+}
+
+#[test]
 fn stops_an_empty_node_before_removing_it() {
     let id = NodeId(4);
-    assert_eq!(fourth(Phase::Running, |_| {}), [Step::Stop(id)]);
+    assert_eq!(
+        fourth(Phase::Running, |_| {}),
+        [Step::Platform(Action::Stop(id))]
+    );
     assert_eq!(fourth(Phase::Terminating, |_| {}), []);
     assert_eq!(fourth(Phase::Absent, |_| {}), [Step::Remove(id)]);
     let lost = |node: &mut Node| node.failed = true;
@@ -342,7 +370,7 @@ fn starts_a_failed_node_only_if_a_quorum_needs_it() {
     };
     assert!(matches!(
         fourth(Phase::Absent, missed)[..],
-        [Step::Start { .. }]
+        [Step::Platform(Action::Start { .. })]
     ));
 }
 
@@ -358,13 +386,13 @@ fn sends_certificates_to_a_failed_node_only_if_a_quorum_needs_it() {
         };
         let up = Node {
             id: 1,
-            state: "Up".into(),
+            state: MembershipState::Up.into(),
             incarnation: 1,
             ..Node::default()
         };
         let lost = Node {
             id: silent.0,
-            state: "Draining".into(),
+            state: MembershipState::Draining.into(),
             failed: true,
             failed_but_needed: missed,
             ..up.clone()
@@ -374,7 +402,9 @@ fn sends_certificates_to_a_failed_node_only_if_a_quorum_needs_it() {
             nodes: vec![up, lost],
             ..GetClusterResponse::default()
         });
-        let give = Step::RotationStep(RotationStep::Distribute([silent].into()));
+        let give = Step::Platform(Action::RotationStep(RotationStep::Distribute(
+            [silent].into(),
+        )));
         planned(&inventory, &view).steps.contains(&give)
     };
     assert_eq!([true, false].map(is_given), [true, false]);
@@ -422,7 +452,9 @@ fn a_supplied_ca_returns_only_once_the_peer_regions_have_dropped_it() {
         };
         view.regions.get_or_insert_default().peers.push(peer);
         let steps = planned(&inventory, &view).steps;
-        steps.contains(&Step::RotationStep(RotationStep::TrustNext))
+        steps.contains(&Step::Platform(Action::RotationStep(
+            RotationStep::TrustNext,
+        )))
     };
     assert_eq!(["own", "old"].map(is_added), [false, true]);
 }
@@ -464,7 +496,7 @@ fn a_new_ca_issues_only_once_the_peer_regions_trust_it() {
             fresh_id: "new",
             soaking: None,
         });
-        let step = Step::RotationStep(RotationStep::IssueByNext);
+        let step = Step::Platform(Action::RotationStep(RotationStep::IssueByNext));
         let waits = plan.waiting.iter().any(|why| why.contains("region west"));
         (plan.steps.contains(&step), waits)
     };
@@ -474,7 +506,7 @@ fn a_new_ca_issues_only_once_the_peer_regions_trust_it() {
 /// The pod may be waiting for a Secret that was deleted.
 #[test]
 fn sends_certificates_to_a_starting_node() {
-    let member = |id, state: &str| Node {
+    let member = |id, state: MembershipState| Node {
         id,
         state: state.into(),
         incarnation: 1,
@@ -491,10 +523,15 @@ fn sends_certificates_to_a_starting_node() {
     };
     let mut view = view(&[true]);
     view.cluster = Some(GetClusterResponse {
-        nodes: vec![member(1, "Up"), member(2, "Down")],
+        nodes: vec![
+            member(1, MembershipState::Up),
+            member(2, MembershipState::Down),
+        ],
         ..GetClusterResponse::default()
     });
-    let give = Step::RotationStep(RotationStep::Distribute([NodeId(2)].into()));
+    let give = Step::Platform(Action::RotationStep(RotationStep::Distribute(
+        [NodeId(2)].into(),
+    )));
     assert!(planned(&inventory, &view).steps.contains(&give));
 }
 
@@ -576,9 +613,12 @@ fn only_starts_stopped_nodes_without_a_quorum() {
             .into_iter()
             .filter(|&(_, at)| at == (Absent, Disk::Used));
         let expected: Vec<Step> = down
-            .map(|(id, _)| Step::Start {
-                id: NodeId(id),
-                revision: wanted.groups[0].revision.clone(),
+            .map(|(id, _)| {
+                Step::Platform(Action::Start {
+                    id: NodeId(id),
+                    drain_seconds: wanted.drain_seconds,
+                    revision: wanted.groups[0].revision.clone(),
+                })
             })
             .collect();
         assert_eq!(plan.steps, expected, "{first:?} {second:?}");

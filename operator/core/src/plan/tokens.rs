@@ -2,10 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_proto::admin::{GetClusterResponse, Node};
+use kv_proto::admin::{GetClusterResponse, MembershipState, Node};
 use kv_ring::{Member, MemberState, NodeId, NodeSpec, Ring, RingDelta, Token};
 
 use crate::model::DesiredMember;
+
+/// The reason why the cluster metadata yields no ring.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The nodes are probably newer than the operator.
+    #[error("node {0} has a state that this operator does not know; upgrade the operator")]
+    UnknownState(NodeId),
+    /// A token is not 32 hex digits.
+    #[error("node {0} has an invalid token")]
+    InvalidToken(NodeId),
+    /// `kv-ring` rejected the ring.
+    #[error(transparent)]
+    Ring(#[from] kv_ring::Error),
+}
 
 /// Returns the initial tokens of each node. The result is deterministic, so a repeated `Bootstrap`
 /// call is identical.
@@ -71,36 +85,36 @@ pub struct MembershipChanges {
 /// Builds the ring from the metadata. Reserved nodes that have not been described are omitted.
 ///
 /// # Errors
-/// `kv-ring` rejected the ring. This does not happen for valid metadata.
-pub fn ring(known: &GetClusterResponse) -> Result<Ring, kv_ring::Error> {
-    let members = known
-        .nodes
-        .iter()
-        .filter(|node| !node.zone.is_empty())
-        .map(member);
-    Ring::new(known.ring_epoch, members.collect())
+/// The metadata has a value that this operator cannot read, or `kv-ring` rejected the ring.
+pub fn ring(known: &GetClusterResponse) -> Result<Ring, Error> {
+    let described = known.nodes.iter().filter(|node| !node.zone.is_empty());
+    let members = described.map(member).collect::<Result<_, _>>()?;
+    Ok(Ring::new(known.ring_epoch, members)?)
 }
 
-fn member(node: &Node) -> Member {
-    let state = match node.state.as_str() {
-        "Joining" => MemberState::Joining,
-        "Draining" => MemberState::Draining,
-        "Down" => MemberState::Down,
-        "Removed" => MemberState::Removed,
-        _ => MemberState::Up,
+fn member(node: &Node) -> Result<Member, Error> {
+    let id = NodeId(node.id);
+    let state = match node.state() {
+        MembershipState::Joining => MemberState::Joining,
+        MembershipState::Up => MemberState::Up,
+        MembershipState::Draining => MemberState::Draining,
+        MembershipState::Down => MemberState::Down,
+        MembershipState::Removed => MemberState::Removed,
+        MembershipState::Unspecified => return Err(Error::UnknownState(id)),
     };
-    Member {
-        id: NodeId(node.id),
+    let tokens: Result<_, _> = node
+        .tokens
+        .iter()
+        .map(|token| token.parse::<Token>())
+        .collect();
+    Ok(Member {
+        id,
         zone: node.zone.as_str().into(),
         host: node.host.as_str().into(),
         weight: node.weight.max(1),
         state,
-        tokens: node
-            .tokens
-            .iter()
-            .filter_map(|token| token.parse().ok())
-            .collect(),
-    }
+        tokens: tokens.map_err(|_| Error::InvalidToken(id))?,
+    })
 }
 
 /// Plans a single ring change for all `changes`, or returns `None` if the ring stays the same. A

@@ -9,7 +9,7 @@
 //! Until B issues, the rotation can return to `{A}`.
 //!
 //! The whole state is stored with the cluster's identity, so an operator that crashes between two
-//! steps resumes from it. State from releases without rotation is read as `{A}`.
+//! steps resumes from it.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,10 +26,8 @@ pub struct Authorities {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Pair>,
     /// Whether the next CA was supplied rather than generated.
-    #[serde(default)]
     pub is_next_supplied: bool,
     /// Whether the next CA issues new certificates.
-    #[serde(default)]
     pub is_issuing: bool,
     /// The rotation request ([`Policy::rotated_at`]) that was last completed or is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,8 +51,7 @@ impl Authorities {
     }
 
     /// Returns the state with a single CA and no rotation.
-    #[must_use]
-    pub const fn of(current: Pair) -> Self {
+    const fn of(current: Pair) -> Self {
         Self {
             current,
             next: None,
@@ -294,16 +291,5 @@ mod tests {
         assert_eq!(issuing.without_next(), issuing);
         let generated = with(None).expect("created");
         assert_eq!(generated.without_next().rotated_for, None);
-    }
-
-    #[test]
-    fn reads_state_without_rotation_fields() {
-        let text = r#"{"current": {"cert": "c", "key": "k"}}"#;
-        let read: Authorities = serde_json::from_str(text).expect("read");
-        let pair = Pair {
-            cert: "c".into(),
-            key: "k".into(),
-        };
-        assert_eq!(read, Authorities::of(pair));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 /// The newest supported format version of `cluster.json`.
-pub const FORMAT: u32 = 2;
+pub const FORMAT: u32 = 1;
 const ORIGINALS_MAX: usize = 8;
 
 /// The identity of a cluster.
@@ -21,8 +21,7 @@ pub struct IdentityFile {
     pub name: String,
     /// Whether nodes may hold data. It is set before the `Bootstrap` call.
     pub is_formed: bool,
-    /// The initial members in the `Bootstrap` call. Empty before that call, and in format 1.
-    #[serde(default)]
+    /// The initial members in the `Bootstrap` call. Empty before that call.
     pub initial_members: BTreeSet<u64>,
     /// If the cluster is an adopted copy, the ID of its original, then that of the original's
     /// original, and so on. A volume has an earlier ID until its node has started.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use kv_proto::admin::{
     AcquireRestartLockRequest, BootstrapRequest, ChangeRingRequest, ConfigureRegionsRequest,
-    ConfigureRequest, DescribeNodeRequest, DrainNodeRequest, Node, NodeTokens, RaiseVersionRequest,
-    ReleaseRestartLockRequest, RemoveNodeRequest, ReserveNodeRequest,
+    ConfigureRequest, DescribeNodeRequest, DrainNodeRequest, MembershipState, Node, NodeTokens,
+    RaiseVersionRequest, ReleaseRestartLockRequest, RemoveNodeRequest, ReserveNodeRequest,
 };
 use kv_ring::{NodeId, Token};
 
 use super::observe::Observed;
-use super::plan::Plan;
+use super::plan::Planned;
 use crate::admin_client::Call;
 use crate::model::event::Event;
 use crate::model::{Action, Cluster, DesiredMember, ResourceStep, WEIGHT_DEFAULT};
@@ -72,7 +72,7 @@ pub struct Built {
 
 /// Turns the steps into tasks, up to the first step that cannot be built.
 #[must_use]
-pub fn build(cluster: &Cluster, observed: &Observed, plan: &Plan) -> Built {
+pub fn build(cluster: &Cluster, observed: &Observed, plan: &Planned) -> Built {
     let objects = &observed.inventory().nodes;
     let members = observed.view().members();
     let addresses = members.filter_map(|(id, _)| Some(objects.get(&id)?.addresses.peer.clone()));
@@ -83,7 +83,7 @@ pub fn build(cluster: &Cluster, observed: &Observed, plan: &Plan) -> Built {
         addresses: addresses.collect(),
         error: None,
     };
-    for (step, event) in plan.get().steps.iter().zip(&plan.events) {
+    for (step, event) in plan.nodes().steps.iter().zip(&plan.events) {
         match task(cluster, observed, step.clone()) {
             Ok(task) => built.tasks.push((task, event.clone())),
             Err(error) => {
@@ -99,7 +99,7 @@ pub fn build(cluster: &Cluster, observed: &Observed, plan: &Plan) -> Built {
 /// not postpone a revocation. A change of the storage policy to `Retain` takes effect too, or the
 /// deletion of the `KvCluster` would still delete the data. These steps restart nothing.
 #[must_use]
-pub fn while_paused(plan: &Plan) -> Built {
+pub fn while_paused(plan: &Planned) -> Built {
     let mut before = plan.before.clone();
     before.retain(|(step, _)| match step {
         ResourceStep::ApplyAccessConfig
@@ -121,31 +121,7 @@ pub fn while_paused(plan: &Plan) -> Built {
 
 fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Error> {
     Ok(match step {
-        Step::KeepIdentity { cluster_id } => Task::Platform(Action::KeepIdentity { cluster_id }),
-        Step::Reinitialize { old_id, cluster_id } => {
-            Task::Platform(Action::Reinitialize { old_id, cluster_id })
-        }
-        Step::Prepare {
-            cluster_id,
-            members,
-        } => Task::Platform(Action::Prepare {
-            cluster_id,
-            members,
-        }),
-        Step::Start { id, revision } => {
-            let drain_seconds = cluster.drain_seconds;
-            Task::Platform(Action::Start {
-                id,
-                revision,
-                drain_seconds,
-            })
-        }
-        Step::MarkFormed { initial_members } => {
-            Task::Platform(Action::MarkFormed { initial_members })
-        }
-        Step::RotationStep(certify) => Task::Platform(Action::RotationStep(certify)),
-        Step::Stop(id) => Task::Platform(Action::Stop(id)),
-        Step::Forget { id, deletes_disk } => Task::Platform(Action::Forget { id, deletes_disk }),
+        Step::Platform(action) => Task::Platform(action),
         Step::Bootstrap { on } => {
             let object = observed.inventory().nodes.get(&on);
             let address = object
@@ -250,7 +226,6 @@ fn change_ring(change: RingChange) -> ChangeRingRequest {
     ChangeRingRequest {
         expected_epoch,
         nodes: nodes.collect(),
-        placements: Vec::new(),
     }
 }
 
@@ -282,7 +257,7 @@ fn bootstrap(cluster: &Cluster, observed: &Observed) -> Result<BootstrapRequest,
             zone: object.zone.clone(),
             host: object.host.clone(),
             weight: weight(member),
-            state: "Joining".to_owned(),
+            state: MembershipState::Joining.into(),
             peer_address: object.addresses.peer.clone(),
             dynamo_address: object.addresses.dynamo.clone(),
             kv_address: object.addresses.kv.clone(),

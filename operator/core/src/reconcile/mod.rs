@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! validate ──► observe ──► plan ──► build ──► apply ──► status
-//! Cluster      Observed    Plan     Built     Applied   KvClusterStatus
+//! Cluster      Observed    Planned  Built     Applied   KvClusterStatus
 //! ```
 //!
 //! Each stage takes the result of the stage before it, so the types enforce the order. The caller

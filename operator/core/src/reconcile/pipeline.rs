@@ -6,7 +6,7 @@ use kv_proto::admin::Move;
 
 use super::apply::{self, Applied, DryRun};
 use super::observe::{self, Observed};
-use super::plan::{self, Plan};
+use super::plan::{self, Planned};
 use super::{build, status};
 use crate::admin_client::{DataPlane, ObserveNodes};
 use crate::model::Cluster;
@@ -74,7 +74,7 @@ pub async fn run<P: Platform, D: DataPlane>(
     let applied = apply::apply(platform, dataplane, built, journal).await?;
     let status = request.status(&observed, &plan, &applied);
 
-    let (nodes, resources) = (plan.get(), plan.resources());
+    let (nodes, resources) = (plan.nodes(), plan.resources());
     let progress = observed.view().progress.as_ref();
     Ok(Outcome {
         status,
@@ -113,12 +113,12 @@ pub async fn dry_run<P: Observe, D: ObserveNodes>(
 }
 
 impl Request<'_> {
-    fn plan(&self, observed: &Observed) -> Plan {
+    fn plan(&self, observed: &Observed) -> Planned {
         let previous = self.object.status.as_ref();
         plan::plan(self.cluster, observed, self.operations, previous, self.now)
     }
 
-    fn status(&self, observed: &Observed, plan: &Plan, applied: &Applied) -> KvClusterStatus {
+    fn status(&self, observed: &Observed, plan: &Planned, applied: &Applied) -> KvClusterStatus {
         status::status(&status::Inputs {
             cluster: self.cluster,
             object: self.object,

@@ -14,7 +14,7 @@ use crate::plan::resources::ResourcePlan;
 
 /// The plan of one reconcile.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct Planned {
     nodes: pure::Plan,
     resources: ResourcePlan,
     /// The event of each of `nodes.steps`.
@@ -25,10 +25,10 @@ pub struct Plan {
     pub(super) after: Option<(ResourceStep, Option<Event>)>,
 }
 
-impl Plan {
+impl Planned {
     /// Returns the plan for the nodes, the identity and the certificates.
     #[must_use]
-    pub const fn get(&self) -> &pure::Plan {
+    pub const fn nodes(&self) -> &pure::Plan {
         &self.nodes
     }
 
@@ -47,7 +47,7 @@ pub fn plan(
     operations: &OperationRequests,
     before: Option<&KvClusterStatus>,
     now: Timestamp,
-) -> Plan {
+) -> Planned {
     let fresh_id = Uuid::new_v4().to_string();
     let ms = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
     let upgrade = before.and_then(|status| status.upgrade.as_ref());
@@ -67,7 +67,7 @@ pub fn plan(
     let budget = resources.budget.map(|budget| ResourceStep::ApplyBudget {
         min_available: budget.min_available,
     });
-    Plan {
+    Planned {
         events: events.collect(),
         before: resources.steps.iter().copied().map(explained).collect(),
         after: budget.map(explained),

@@ -104,7 +104,7 @@ fn replaces_an_overdue_node_in_its_zone() {
     run.check_converged(&status).expect("replaced");
     let world = run.shared.get();
     assert_eq!(world.model.nodes[&4].zone, "b");
-    assert_eq!(world.model.nodes[&2].state, "Removed");
+    assert_eq!(world.model.nodes[&2].state, MemberState::Removed);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_node_whose_disk_is_retired_is_replaced_at_once() {
     run.check_converged(&status).expect("replaced");
     let world = run.shared.get();
     assert_eq!(world.model.nodes[&4].zone, "b");
-    assert_eq!(world.model.nodes[&2].state, "Removed");
+    assert_eq!(world.model.nodes[&2].state, MemberState::Removed);
 }
 
 #[test]

@@ -40,7 +40,7 @@ use kv_proto::admin::{
     AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, GetClusterResponse,
     GetIdentityResponse, GetNodeStatusResponse,
 };
-use kv_ring::NodeId;
+use kv_ring::{MemberState, NodeId};
 use proptest::prelude::*;
 
 #[derive(Debug, thiserror::Error)]
@@ -200,7 +200,7 @@ impl World {
                     .restart_lock
                     .is_some_and(|(node, _, _)| node == id.0);
                 assert!(
-                    peer.state == "Removed"
+                    peer.state == MemberState::Removed
                         || self.model.is_done(id.0)
                         || holds_restart_lock
                         || self.hibernates,
@@ -213,7 +213,8 @@ impl World {
                 deletes_disk: _,
             } => {
                 assert_eq!(
-                    self.model.nodes[&id.0].state, "Removed",
+                    self.model.nodes[&id.0].state,
+                    MemberState::Removed,
                     "only removed nodes are deleted"
                 );
                 self.inventory.nodes.remove(id);
@@ -254,7 +255,8 @@ impl World {
             );
             for id in &part.members {
                 assert_ne!(
-                    self.model.nodes[id].state, "Removed",
+                    self.model.nodes[id].state,
+                    MemberState::Removed,
                     "a removed node holds data"
                 );
             }
@@ -509,7 +511,7 @@ impl Run {
             .model
             .nodes
             .values()
-            .filter(|peer| !peer.tokens.is_empty() && peer.state == "Up")
+            .filter(|peer| !peer.tokens.is_empty() && peer.state == MemberState::Up)
         {
             *zones.entry(peer.zone.clone()).or_default() += 1;
         }
@@ -531,7 +533,7 @@ impl Run {
         let nodes_up = model
             .nodes
             .values()
-            .filter(|peer| peer.state == "Up")
+            .filter(|peer| peer.state == MemberState::Up)
             .count();
         if nodes_up != wanted
             || world.inventory.nodes.len() != wanted

@@ -25,7 +25,7 @@ fn replaces_a_node_with_a_deleted_volume_without_restarting_it() {
     let world = run.shared.get();
     assert_eq!(world.model.nodes[&4].zone, "b");
     let gone = &world.model.nodes[&2];
-    assert_eq!((gone.state.as_str(), gone.incarnation), ("Removed", 1));
+    assert_eq!((gone.state, gone.incarnation), (MemberState::Removed, 1));
 }
 
 /// Simulates `kubectl delete pvc`, followed at once by the deletion of the pod.
@@ -62,5 +62,8 @@ fn ignores_zones_after_they_are_removed_from_the_spec() {
     // Node 3 is the only node in its zone.
     run.operations.drain.insert(3);
     run.reconcile_times(10);
-    assert_eq!(run.shared.get().model.nodes[&3].state, "Draining");
+    assert_eq!(
+        run.shared.get().model.nodes[&3].state,
+        MemberState::Draining
+    );
 }

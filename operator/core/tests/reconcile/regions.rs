@@ -1,7 +1,7 @@
 //! Tests of peer regions: their configuration, their status, and their effect on other conditions.
 
-use kv_crd::Peer;
 use kv_crd::Regions;
+use kv_crd::{Peer, PeerState};
 use kv_proto::admin::RegionPeer;
 
 use super::*;
@@ -81,7 +81,7 @@ fn a_region_restarts_the_nodes_once_and_its_peers_never() {
     run.set_peer(Some(Err("the Secret west does not exist")));
     assert_eq!(run.reasons(), ["RegionMisconfigured"; 2]);
     let status = run.reconcile();
-    assert_eq!(status.regions[0].state, "Unconfigured");
+    assert_eq!(status.regions[0].state, PeerState::Unconfigured);
     let message = "region west: the Secret west does not exist";
     assert_eq!(degraded(&status).1, message);
 

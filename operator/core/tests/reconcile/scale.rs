@@ -97,7 +97,7 @@ fn a_removed_node_on_a_lost_machine_blocks_nothing() {
     let mut run = Run::new(spec(4));
     run.reconcile_times(10);
     run.apply(spec(3));
-    let is_removed = |run: &Run| run.shared.get().model.nodes[&4].state == "Removed";
+    let is_removed = |run: &Run| run.shared.get().model.nodes[&4].state == MemberState::Removed;
     while !is_removed(&run) {
         run.reconcile();
     }
@@ -167,7 +167,7 @@ fn does_not_drain_while_a_remaining_node_is_down() {
             message.contains("rides-4 will be drained once rides-2 is up again"),
             "{message}"
         );
-        assert_eq!(run.shared.get().model.nodes[&4].state, "Up");
+        assert_eq!(run.shared.get().model.nodes[&4].state, MemberState::Up);
         if comes_back {
             set(&run, Phase::Running, Disk::Used);
         } else {
@@ -178,7 +178,10 @@ fn does_not_drain_while_a_remaining_node_is_down() {
         let left = run.shared.get().inventory.nodes.len();
         assert_eq!(left, 3);
         let gone = if comes_back { 4 } else { 2 };
-        assert_eq!(run.shared.get().model.nodes[&gone].state, "Removed");
+        assert_eq!(
+            run.shared.get().model.nodes[&gone].state,
+            MemberState::Removed
+        );
     }
 }
 
@@ -196,7 +199,7 @@ fn does_not_drain_without_enough_disk_space() {
             && message.contains("has 0 MiB available"),
         "{message}"
     );
-    assert_eq!(run.shared.get().model.nodes[&4].state, "Up");
+    assert_eq!(run.shared.get().model.nodes[&4].state, MemberState::Up);
     assert_eq!(
         run.reconcile_times(5).conditions,
         status.conditions,
@@ -245,10 +248,10 @@ fn does_not_drain_if_the_replacement_cannot_start() {
         message.contains("will be drained once rides-7"),
         "{message}"
     );
-    let states: Vec<String> = (1..=6)
-        .map(|id| run.shared.get().model.nodes[&id].state.clone())
+    let states: Vec<_> = (1..=6)
+        .map(|id| run.shared.get().model.nodes[&id].state)
         .collect();
-    assert_eq!(states, ["Up"; 6]);
+    assert_eq!(states, [MemberState::Up; 6]);
     set(&run, Disk::Empty, None);
     let status = run.reconcile_times(60);
     run.check_converged(&status).expect("in the other zone");
@@ -284,10 +287,10 @@ fn does_not_drain_if_the_replacement_cannot_be_created() {
         waits.contains("will be drained once rides-7, rides-8"),
         "{waits}"
     );
-    let states: Vec<String> = (1..=6)
-        .map(|id| run.shared.get().model.nodes[&id].state.clone())
+    let states: Vec<_> = (1..=6)
+        .map(|id| run.shared.get().model.nodes[&id].state)
         .collect();
-    assert_eq!(states, ["Up"; 6]);
+    assert_eq!(states, [MemberState::Up; 6]);
     run.shared.get().uncreatable.clear();
     let status = run.reconcile_times(60);
     run.check_converged(&status).expect("in the other zone");
@@ -336,7 +339,7 @@ fn a_terminating_node_gets_tokens_only_after_it_restarts() {
     let status = run.reconcile_times(5);
     assert!(holds(&status.conditions, ConditionType::Ready));
     let peer = run.shared.get().model.nodes[&4].clone();
-    assert_eq!((peer.state.as_str(), peer.tokens.len()), ("Up", 0));
+    assert_eq!((peer.state, peer.tokens.len()), (MemberState::Up, 0));
     set(&run, Phase::Absent);
     let status = run.reconcile_times(20);
     run.check_converged(&status).expect("four");

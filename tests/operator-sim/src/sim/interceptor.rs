@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_operator_core::platform::kubernetes::names::RESTARTED_AT;
+use kv_ring::MemberState;
 use serde_json::Value;
 
 use super::state::{NAME, Shared, State, key, node_of, revision_of};
@@ -249,7 +250,7 @@ impl OperatorInterceptor {
             return None;
         }
         let peer = state.model.nodes.get(&id);
-        let is_removed = peer.is_none_or(|peer| peer.state == "Removed");
+        let is_removed = peer.is_none_or(|peer| peer.state == MemberState::Removed);
         let is_scale = call.kind == &kinds::SET && call.verb != "delete";
         // A node that is stopped may still be a member, provided that it holds no data.
         if !(is_removed || is_scale && state.model.is_done(id)) {
@@ -311,7 +312,7 @@ fn pod_stop_violation(
         return None;
     }
     let peer = state.model.nodes.get(&id)?;
-    if peer.state == "Removed" {
+    if peer.state == MemberState::Removed {
         return None;
     }
     state.counts.evictions += u64::from(call.verb == "evict");

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use k8s_openapi::ByteString;
-use kv_crd::KvCluster;
+use kv_crd::{KvCluster, PeerState};
 use kv_operator_core::platform::pki::Authority;
 use kv_operator_core::platform::trust_secret::Export;
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ pub fn divergence(shared: &Shared, cluster: &KvCluster) -> Option<String> {
     let stored = shared.get().model.regions.peers.clone().into_iter();
     let stored: Vec<_> = stored.map(|(name, peer)| (name, peer.endpoints)).collect();
     let shown = &cluster.status.as_ref()?.regions;
-    let up = shown.iter().filter(|peer| peer.state == "Up");
+    let up = shown.iter().filter(|peer| peer.state == PeerState::Up);
     let is_shown = up.map(|peer| &peer.name).eq(peers.map(|peer| &peer.name));
     let service = { shared.server.store() }.get(&key(&kinds::SERVICE, "rides-regions"));
     (stored != wanted || !is_shown || service.is_none())

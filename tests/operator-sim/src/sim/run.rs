@@ -8,6 +8,7 @@ use kv_crd::kstatus;
 use kv_operator_core::controller::http::Readiness;
 use kv_operator_core::controller::{self, Environment, Options as ControllerOptions};
 use kv_operator_core::metrics::Metrics;
+use kv_ring::MemberState;
 use serde_json::json;
 use tokio::task::JoinHandle;
 use tokio::task::coop::unconstrained;
@@ -383,7 +384,7 @@ impl Run {
         let nodes_up = model
             .nodes
             .values()
-            .filter(|peer| peer.state == "Up")
+            .filter(|peer| peer.state == MemberState::Up)
             .count();
         if nodes_up != wanted
             || model

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kv_ring::MemberState;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -309,7 +310,8 @@ pub fn tick_nodes(shared: &Shared) {
         let process = state.processes.get(id);
         let is_ready = process.is_some_and(|process| process.ready_at <= now);
         let peer = state.model.nodes.get(id);
-        let is_marked_failed = peer.is_none_or(|peer| peer.lost || peer.state == "Removed");
+        let is_marked_failed =
+            peer.is_none_or(|peer| peer.lost || peer.state == MemberState::Removed);
         (is_ready && up.contains(id)) || is_marked_failed
     };
     let back: Vec<u64> = state.stopped.iter().copied().filter(is_back).collect();
@@ -352,7 +354,7 @@ pub fn tick_nodes(shared: &Shared) {
             .model
             .nodes
             .get(id)
-            .is_none_or(|peer| peer.state == "Removed")
+            .is_none_or(|peer| peer.state == MemberState::Removed)
     };
     if state
         .model

@@ -6,6 +6,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kv_access::Config;
 use kv_crd::access::{ALLOW_USE, KEYS_MAX};
+use kv_operator_core::platform::access::LEDGER_NAME;
 use kv_operator_sim::api::kinds;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -323,4 +324,42 @@ async fn a_recreated_key_adopts_its_orphaned_secret_and_replaces_the_revoked_pai
     let current = fixture.entry("app", "AWS_ACCESS_KEY_ID").expect("written");
     assert_ne!(current, revoked);
     assert_eq!(fixture.accepted("app"), [current]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_record_of_the_cluster_is_reported() {
+    for (object, field, key) in [
+        ((&kinds::CLUSTER, "rides"), "annotations", "operations"),
+        ((&kinds::CLAIM, "data-rides-1"), "annotations", "spec-bytes"),
+        ((&kinds::CLAIM, "data-rides-1"), "labels", "node-id"),
+        ((&kinds::SET, "rides-1"), "labels", "node-id"),
+    ] {
+        let fixture = with_ready_key().await;
+        let key = format!("ringkv.dev/{key}");
+        fixture.merge_into(object, "", &json!({"metadata": {field: {&key: "x"}}}));
+        sleep(Duration::from_secs(60)).await;
+        let degraded = fixture.condition(&kinds::CLUSTER, "rides", "Degraded");
+        assert!(degraded["message"].to_string().contains(&key), "{degraded}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_ledger_is_restored_from_memory_or_else_reported() {
+    let mut fixture = with_ready_key().await;
+    let (name, accepted) = ("rides-access-config", fixture.accepted("app"));
+    let ledger = fixture.entry(name, LEDGER_NAME);
+    let planted = json!({"data": {LEDGER_NAME: ByteString(b"{".to_vec())}});
+    fixture.merge_into((&kinds::SECRET, name), "", &planted);
+    sleep(Duration::from_secs(3_600)).await;
+    assert_eq!(fixture.entry(name, LEDGER_NAME), ledger);
+
+    fixture.merge_into((&kinds::SECRET, name), "", &planted);
+    fixture.restart();
+    sleep(SOON).await;
+    let degraded = fixture.condition(&kinds::CLUSTER, "rides", "Degraded");
+    assert!(degraded.to_string().contains(LEDGER_NAME), "{degraded}");
+
+    fixture.remove(&kinds::SECRET, name);
+    sleep(Duration::from_secs(120)).await;
+    assert_eq!(fixture.accepted("app"), accepted);
 }

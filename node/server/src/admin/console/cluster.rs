@@ -2,6 +2,7 @@
 
 use kv_console::Reply;
 use kv_core::meta::View;
+use kv_proto::admin::MembershipState;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -21,7 +22,9 @@ pub(super) async fn cluster(
     view: &View,
 ) -> Result<Reply, ControlError> {
     let mut cluster = control.cluster().await?;
-    cluster.nodes.retain(|node| node.state != "Removed");
+    cluster
+        .nodes
+        .retain(|node| node.state() != MembershipState::Removed);
     for token in cluster.nodes.iter_mut().flat_map(|node| &mut node.tokens) {
         token.truncate(TOKEN_DIGITS);
     }
@@ -72,4 +75,26 @@ pub(super) async fn own_node(
         "latencyBounds": kv_dynamo::LATENCY_BOUNDS,
         "traffic": state.traffic.lock().latest(request.steps),
     })])
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_proto::admin::{Node, RegionTable, ReplicaState};
+
+    use super::*;
+
+    #[test]
+    fn states_appear_by_name() {
+        let node = |state| {
+            json!(Node {
+                state,
+                ..Node::default()
+            })
+        };
+        assert_eq!(node(MembershipState::Up.into())["state"], "Up");
+        assert_eq!(node(99)["state"], "Unknown");
+        let mut table = RegionTable::default();
+        table.set_status(ReplicaState::Active);
+        assert_eq!(json!(table)["status"], "ACTIVE");
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kv_api::Database as _;
+use kv_api::Catalog as _;
 use kv_api::capacity::Direction;
 use kv_core::admission::capacity::history::{MinuteRecord, RETENTION_DAYS};
 use kv_core::admission::capacity::{UsageRates, limits_of, scaling};
@@ -14,12 +14,13 @@ use kv_core::meta::wire::{Change, SetAutoScaling, TableName};
 use kv_core::wire::capacity::UnitUsage;
 use kv_proto::admin::{
     self, CapacityRate, ControlTableRequest, GetUsageRequest, GetUsageResponse,
-    SetAutoScalingRequest, SetAutoScalingResponse, TableUsage, TopTable, UnitsUsage,
+    SetAutoScalingRequest, SetAutoScalingResponse, TableOperation, TableUsage, TopTable,
+    UnitsUsage,
 };
 
 use super::{NodeControl, splits, tables};
 use crate::admin::ControlError;
-use crate::router::Client;
+use crate::router::Router;
 
 /// Shorter than the operator's timeout, so that the operator receives the error.
 const DEADLINE: Duration = Duration::from_secs(4);
@@ -81,8 +82,8 @@ impl NodeControl {
         &self,
         request: SetAutoScalingRequest,
     ) -> Result<SetAutoScalingResponse, ControlError> {
-        let client = self.database.get().ok_or(ControlError::NotJoined)?;
-        let caught_up = client.catch_up(Instant::now() + DEADLINE).await;
+        let router = self.database.get().ok_or(ControlError::NotJoined)?;
+        let caught_up = router.catch_up(Instant::now() + DEADLINE).await;
         caught_up.map_err(|_| ControlError::Timeout)?;
         let policy = |policy: admin::ScalingPolicy| ScalingPolicy {
             min: policy.min,
@@ -126,8 +127,8 @@ impl NodeControl {
             "" => state.table_names(account, Some(&request.after)).collect(),
             name => vec![name],
         };
-        let client = self.database.get().ok_or(ControlError::NotJoined)?;
-        client.flush_usage(1).await.map_err(unavailable)?;
+        let router = self.database.get().ok_or(ControlError::NotJoined)?;
+        router.flush_usage(1).await.map_err(unavailable)?;
         let mut response = GetUsageResponse::default();
         for name in &names {
             if let Some(last) = response
@@ -140,7 +141,7 @@ impl NodeControl {
             }
             let table = state.table_named(account, name);
             let table = table.ok_or_else(|| splits::no_table(account, name))?;
-            let usage = table_usage(client, table, request.days).await?;
+            let usage = table_usage(router, table, request.days).await?;
             response.tables.push(usage);
         }
         Ok(response)
@@ -149,11 +150,11 @@ impl NodeControl {
 
 /// Summarizes the history of a table and its global indexes. A minute without a record was idle.
 async fn table_usage(
-    client: &Arc<Client>,
+    router: &Arc<Router>,
     table: &Table,
     days: u32,
 ) -> Result<TableUsage, ControlError> {
-    let end = client.now_ms() / 60_000;
+    let end = router.now_ms() / 60_000;
     let earliest = end.saturating_sub(u64::from(days) * 24 * 60);
     let indexes = table.indexes.iter();
     let indexes = indexes.filter(|index| !index.local && index.vector.is_none());
@@ -165,14 +166,14 @@ async fn table_usage(
         table: table.name.clone(),
         provisioned: table.is_provisioned(),
         infrequent_access: table.settings.as_ref().is_some_and(|s| s.infrequent),
-        bytes: stored_bytes(client, table).await?,
+        bytes: stored_bytes(router, table).await?,
         minutes: end - first,
         units: Vec::new(),
     };
     let deadline = Instant::now() + DEADLINE;
     // A full history takes about 3 MiB, so only one is held at a time.
     for (keyspace, index, provisioned) in parts {
-        let records = client.read_usage(keyspace, earliest, deadline).await;
+        let records = router.read_usage(keyspace, earliest, deadline).await;
         let records = records.map_err(unavailable)?;
         for direction in Direction::ALL {
             let policy = table.auto_scaling.and_then(|s| s.policy(direction));
@@ -225,15 +226,15 @@ fn summarize(
 }
 
 /// Returns the size of a table and its indexes as `DescribeTable` reports it.
-async fn stored_bytes(client: &Arc<Client>, table: &Table) -> Result<u64, ControlError> {
+async fn stored_bytes(router: &Arc<Router>, table: &Table) -> Result<u64, ControlError> {
     let request = ControlTableRequest {
         account: table.account.clone(),
-        operation: "DescribeTable".to_owned(),
+        operation: TableOperation::DescribeTable.into(),
         body: serde_json::json!({"TableName": table.name})
             .to_string()
             .into(),
     };
-    let response = tables::run(client.clone(), request).await?;
+    let response = tables::run(router.clone(), request).await?;
     let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let described = &body["Table"];
     let Some(bytes) = described["TableSizeBytes"].as_u64() else {

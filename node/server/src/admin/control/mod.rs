@@ -49,7 +49,7 @@ use crate::admin::{Control, ControlError};
 use crate::backup;
 use crate::proxy_service::ProxyService;
 use crate::regions::TrustReports;
-use crate::router::Client;
+use crate::router::Router;
 use crate::runtime::mailbox::{Event, Mailboxes};
 use crate::storage::SpaceMonitor;
 use crate::transport::{Gossip, Hint, Transport};
@@ -76,7 +76,7 @@ pub struct NodeControl {
     /// Set once gossip is running. A node also works without gossip.
     pub gossip: OnceLock<Gossip>,
     /// Set before the node serves clients.
-    pub database: OnceLock<Arc<Client>>,
+    pub database: OnceLock<Arc<Router>>,
     /// Set before the node serves clients.
     pub backups: OnceLock<Arc<backup::Service>>,
     /// Set once the node serves clients.
@@ -243,11 +243,11 @@ fn node_of(record: &NodeRecord, share: f64) -> admin::Node {
             .unwrap_or_default()
     };
     let state = match record.state() {
-        NodeState::Joining => "Joining",
-        NodeState::Up => "Up",
-        NodeState::Draining => "Draining",
-        NodeState::Down => "Down",
-        NodeState::Removed => "Removed",
+        NodeState::Joining => admin::MembershipState::Joining,
+        NodeState::Up => admin::MembershipState::Up,
+        NodeState::Draining => admin::MembershipState::Draining,
+        NodeState::Down => admin::MembershipState::Down,
+        NodeState::Removed => admin::MembershipState::Removed,
     };
     admin::Node {
         id: record.id,
@@ -255,7 +255,7 @@ fn node_of(record: &NodeRecord, share: f64) -> admin::Node {
         zone: record.zone.clone(),
         host: record.host.clone(),
         weight: record.weight,
-        state: state.to_owned(),
+        state: state.into(),
         peer_address: address("peer"),
         dynamo_address: address("dynamo"),
         kv_address: address("kv"),

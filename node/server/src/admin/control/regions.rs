@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
-use kv_api::Database;
+use kv_api::Catalog;
 use kv_api::global_tables::GlobalTables;
 use kv_api::regions::{Conflict, ReplicaChange, ReplicaStatus};
 use kv_core::api::{Caller, Error, RequestClass};
@@ -15,7 +15,7 @@ use kv_core::regions::{PeerState, PeerStatus};
 use kv_model::encoding::item;
 use kv_proto::admin::{
     self, ConfigureRegionsRequest, GetRegionsResponse, ListConflictsRequest, ListConflictsResponse,
-    RegionPeer, RegionSettings, RegionTable, RemoveRegionRequest,
+    RegionPeer, RegionSettings, RegionState, RegionTable, RemoveRegionRequest, ReplicaState,
 };
 use kv_proto::identity::Identity;
 
@@ -23,7 +23,7 @@ use super::NodeControl;
 use super::tables::PRINCIPAL;
 use crate::admin::ControlError;
 use crate::region_transport::{Trust, parse_bundle};
-use crate::router::Client;
+use crate::router::Router;
 
 const NAME_LEN_MAX: usize = 32;
 const ENDPOINTS_MAX: usize = 16;
@@ -69,10 +69,17 @@ impl NodeControl {
         let mut tables = tables_of(view, &peer.name);
         let table_count = tables.len() as u64;
         tables.truncate(TABLES_LISTED_MAX);
+        let state = match peer.state {
+            PeerState::Connecting => RegionState::Connecting,
+            PeerState::Up => RegionState::Up,
+            PeerState::Down => RegionState::Down,
+            PeerState::Suspended => RegionState::Suspended,
+            PeerState::Diverged => RegionState::Diverged,
+        };
         admin::RegionStatus {
             trusted_ca_fingerprints: self.trust_reports.of(&peer.name),
             name: peer.name,
-            state: peer.state.name().to_owned(),
+            state: state.into(),
             error: peer.error,
             silent_ms: peer.silent_ms,
             lag_ms: peer.lag_ms,
@@ -96,21 +103,21 @@ impl NodeControl {
                 .map(drop);
         }
         let mut tables = tables_of(&view, &name);
-        tables.retain(|table| table.status != ReplicaStatus::Deleting.name());
+        tables.retain(|table| table.status() != ReplicaState::Deleting);
         let peers = self.describe_regions().await?.peers;
         let is_up =
-            |peer: &admin::RegionStatus| peer.name == name && peer.state == PeerState::Up.name();
+            |peer: &admin::RegionStatus| peer.name == name && peer.state() == RegionState::Up;
         if !tables.is_empty() && !peers.iter().any(is_up) {
             return Err(ControlError::Rejected(format!(
                 "region {name} is not up, so its last writes cannot be delivered; wait for it to return, or pass --force if it is lost"
             )));
         }
-        let (client, deadline) = (self.client()?, Instant::now() + DEADLINE);
+        let (router, deadline) = (self.router()?, Instant::now() + DEADLINE);
         let removals = stream::iter(tables).map(|table| {
-            let (client, change) = (client.clone(), ReplicaChange::Disassociate(name.clone()));
+            let (router, change) = (router.clone(), ReplicaChange::Disassociate(name.clone()));
             async move {
                 let caller = operator(table.account);
-                let changed = client.change_replicas(&caller, &table.name, change, deadline);
+                let changed = router.change_replicas(&caller, &table.name, change, deadline);
                 changed.await.map(drop).map_err(control_error)
             }
         });
@@ -123,13 +130,13 @@ impl NodeControl {
         request: ListConflictsRequest,
     ) -> Result<ListConflictsResponse, ControlError> {
         self.joined()?;
-        let (client, deadline) = (self.client()?, Instant::now() + DEADLINE);
-        let table = client
+        let (router, deadline) = (self.router()?, Instant::now() + DEADLINE);
+        let table = router
             .table(&request.account, &request.table, deadline)
             .await;
         let table = table.map_err(control_error)?;
         let caller = operator(request.account);
-        let found = client
+        let found = router
             .conflicts(&caller, &table, request.limit, deadline)
             .await;
         let found = found.map_err(control_error)?;
@@ -139,6 +146,7 @@ impl NodeControl {
         };
         let mut bytes = 0;
         for conflict in found.latest.into_iter().map(conflict_of) {
+            let conflict = conflict.map_err(|error| ControlError::Rejected(error.to_string()))?;
             bytes += conflict.key_json.len() + conflict.loser_item_json.len();
             if bytes > CONFLICT_JSON_BYTES_MAX && !response.conflicts.is_empty() {
                 response.truncated = true;
@@ -149,7 +157,7 @@ impl NodeControl {
         Ok(response)
     }
 
-    fn client(&self) -> Result<Arc<Client>, ControlError> {
+    fn router(&self) -> Result<Arc<Router>, ControlError> {
         self.database.get().cloned().ok_or(ControlError::NotJoined)
     }
 }
@@ -177,32 +185,34 @@ fn tables_of(view: &View, peer: &str) -> Vec<RegionTable> {
             .replicas()
             .into_iter()
             .find(|replica| replica.region == peer)?;
+        let status = match replica.status {
+            ReplicaStatus::Creating => ReplicaState::Creating,
+            ReplicaStatus::Active => ReplicaState::Active,
+            ReplicaStatus::Deleting => ReplicaState::Deleting,
+        };
         Some(RegionTable {
             account: table.account.clone(),
             name: table.name.clone(),
-            status: replica.status.name().to_owned(),
+            status: status.into(),
         })
     });
     shared.collect()
 }
 
-fn conflict_of(conflict: Conflict) -> admin::Conflict {
+fn conflict_of(conflict: Conflict) -> Result<admin::Conflict, kv_model::encoding::Error> {
     let json = |encoded: Bytes| {
         let mut out = Vec::new();
-        match item::write_json(&encoded, &mut out) {
-            Ok(()) => String::from_utf8_lossy(&out).into_owned(),
-            Err(_) => "{}".to_owned(),
-        }
+        item::write_json(&encoded, &mut out).map(|()| String::from_utf8_lossy(&out).into_owned())
     };
-    admin::Conflict {
-        key_json: json(conflict.key),
+    Ok(admin::Conflict {
+        key_json: json(conflict.key)?,
         detected_ms: conflict.detected_ms,
         loser_region: conflict.loser_region,
         loser_written_ms: conflict.loser_written_ms,
-        loser_item_json: conflict.loser_item.map(json).unwrap_or_default(),
+        loser_item_json: conflict.loser_item.map_or(Ok(String::new()), json)?,
         winner_region: conflict.winner_region,
         winner_written_ms: conflict.winner_written_ms,
-    }
+    })
 }
 
 fn settings_of(regions: &Regions) -> RegionSettings {

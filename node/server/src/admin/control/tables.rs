@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kv_core::api::{Caller, RequestClass};
-use kv_proto::admin::{ControlTableRequest, ControlTableResponse};
+use kv_proto::admin::{ControlTableRequest, ControlTableResponse, TableOperation};
 
 use crate::admin::ControlError;
 use kv_api::Database;
-use kv_dynamo::{Ids, Operation};
+use kv_dynamo::{Ids, OperationKind};
 use kv_frontend::Limits;
 
 /// Shorter than the operator's timeout, so that the operator receives the error.
@@ -22,24 +22,6 @@ const BODY_LEN_MAX: usize = 256 << 10;
 const ACCOUNT_LEN_MAX: usize = 256;
 /// The principal that the operations run as.
 pub(super) const PRINCIPAL: &str = kv_dynamo::policy::OPERATOR;
-
-/// The operations that the operator may call.
-const ALLOWED_OPERATIONS: &[Operation] = &[
-    Operation::DescribeTable,
-    Operation::ListTagsOfResource,
-    Operation::DescribeTimeToLive,
-    Operation::CreateTable,
-    Operation::UpdateTable,
-    Operation::UpdateTimeToLive,
-    Operation::DeleteTable,
-    Operation::DescribeContinuousBackups,
-    Operation::UpdateContinuousBackups,
-    Operation::TagResource,
-    Operation::UntagResource,
-    Operation::GetResourcePolicy,
-    Operation::PutResourcePolicy,
-    Operation::DeleteResourcePolicy,
-];
 
 /// Runs the requested operation. DynamoDB errors are reported in the response.
 ///
@@ -74,18 +56,34 @@ pub async fn run(
 }
 
 /// Validates the request and returns its operation.
-fn validate(request: &ControlTableRequest) -> Result<Operation, ControlError> {
+fn validate(request: &ControlTableRequest) -> Result<OperationKind, ControlError> {
     let invalid = |field, problem| ControlError::Invalid { field, problem };
-    let is_requested = |allowed: &&Operation| allowed.name() == request.operation;
-    let operation = ALLOWED_OPERATIONS.iter().find(is_requested);
-    let operation = operation.ok_or(invalid("operation", "is not a table-level operation"))?;
+    let operation = match request.operation() {
+        TableOperation::DescribeTable => OperationKind::DescribeTable,
+        TableOperation::ListTagsOfResource => OperationKind::ListTagsOfResource,
+        TableOperation::DescribeTimeToLive => OperationKind::DescribeTimeToLive,
+        TableOperation::CreateTable => OperationKind::CreateTable,
+        TableOperation::UpdateTable => OperationKind::UpdateTable,
+        TableOperation::UpdateTimeToLive => OperationKind::UpdateTimeToLive,
+        TableOperation::DeleteTable => OperationKind::DeleteTable,
+        TableOperation::DescribeContinuousBackups => OperationKind::DescribeContinuousBackups,
+        TableOperation::UpdateContinuousBackups => OperationKind::UpdateContinuousBackups,
+        TableOperation::TagResource => OperationKind::TagResource,
+        TableOperation::UntagResource => OperationKind::UntagResource,
+        TableOperation::GetResourcePolicy => OperationKind::GetResourcePolicy,
+        TableOperation::PutResourcePolicy => OperationKind::PutResourcePolicy,
+        TableOperation::DeleteResourcePolicy => OperationKind::DeleteResourcePolicy,
+        TableOperation::Unspecified => {
+            return Err(invalid("operation", "is not a table-level operation"));
+        }
+    };
     if request.account.is_empty() || request.account.len() > ACCOUNT_LEN_MAX {
         return Err(invalid("account", "must be 1 to 256 bytes long"));
     }
     if request.body.is_empty() || request.body.len() > BODY_LEN_MAX {
         return Err(invalid("body", "must be 1 byte to 256 KiB long"));
     }
-    Ok(*operation)
+    Ok(operation)
 }
 
 #[cfg(test)]
@@ -94,21 +92,26 @@ mod tests {
 
     #[test]
     fn allows_only_table_level_operations() {
-        let request = |operation: &str, account: &str, bytes: usize| ControlTableRequest {
-            account: account.into(),
-            operation: operation.into(),
-            body: vec![b'x'; bytes].into(),
-        };
-        let whole = validate(&request("CreateTable", "0", BODY_LEN_MAX));
-        assert_eq!(whole, Ok(Operation::CreateTable));
+        let request =
+            |operation: TableOperation, account: &str, bytes: usize| ControlTableRequest {
+                account: account.into(),
+                operation: operation.into(),
+                body: vec![b'x'; bytes].into(),
+            };
+        let whole = validate(&request(TableOperation::CreateTable, "0", BODY_LEN_MAX));
+        assert_eq!(whole, Ok(OperationKind::CreateTable));
         for (bad, expected_field) in [
-            (request("PutItem", "0", 2), "operation"),
-            (request("createtable", "0", 2), "operation"),
-            (request("", "0", 2), "operation"),
-            (request("DeleteTable", "", 2), "account"),
-            (request("DeleteTable", &"0".repeat(257), 2), "account"),
-            (request("DeleteTable", "0", 0), "body"),
-            (request("DeleteTable", "0", BODY_LEN_MAX + 1), "body"),
+            (request(TableOperation::Unspecified, "0", 2), "operation"),
+            (request(TableOperation::DeleteTable, "", 2), "account"),
+            (
+                request(TableOperation::DeleteTable, &"0".repeat(257), 2),
+                "account",
+            ),
+            (request(TableOperation::DeleteTable, "0", 0), "body"),
+            (
+                request(TableOperation::DeleteTable, "0", BODY_LEN_MAX + 1),
+                "body",
+            ),
         ] {
             let error = validate(&bad).unwrap_err();
             assert!(

@@ -12,7 +12,7 @@ use kv_core::reactor::SchedulerStatus;
 use kv_model::encoding::key::{RowKey, decode_tuple};
 use kv_model::json::{write_item, write_value};
 use kv_model::value::{AttributeValue, Item};
-use kv_proto::admin::{GetTopRequest, GetTopResponse, HotKey, TopNode, TopPartition};
+use kv_proto::admin::{GetTopRequest, GetTopResponse, HotKey, TopKind, TopNode, TopPartition};
 
 use super::{capacity, splits};
 use crate::admin::ControlError;
@@ -41,18 +41,18 @@ pub fn respond(
         limit => limit.min(ROWS_MAX),
     } as usize;
     let mut reply = GetTopResponse::default();
-    match &*request.kind {
-        "partitions" => {
+    match request.kind() {
+        TopKind::Partitions => {
             reply.partitions =
                 partitions(view, scheduler_status, limit, table_filter(view, request)?)
         }
-        "keys" => reply.keys = keys(view, scheduler_status, limit),
-        "nodes" => reply.nodes = nodes(view, scheduler_status),
-        "tables" => {
+        TopKind::Keys => reply.keys = keys(view, scheduler_status, limit),
+        TopKind::Nodes => reply.nodes = nodes(view, scheduler_status),
+        TopKind::Tables => {
             reply.tables = capacity::top_tables(&view.state, rates);
             reply.tables.truncate(limit);
         }
-        _ => {
+        TopKind::Unspecified => {
             return Err(ControlError::Invalid {
                 field: "kind",
                 problem: "must be one of partitions, keys, nodes, tables",
@@ -336,7 +336,7 @@ mod tests {
         }
     }
 
-    fn get_top(kind: &str, limit: u32) -> Result<GetTopResponse, ControlError> {
+    fn get_top(kind: TopKind, limit: u32) -> Result<GetTopResponse, ControlError> {
         let kind = kind.into();
         let request = GetTopRequest {
             kind,
@@ -353,19 +353,19 @@ mod tests {
 
     #[test]
     fn lists_the_busiest_first() {
-        let reply = get_top("partitions", 1).unwrap();
+        let reply = get_top(TopKind::Partitions, 1).unwrap();
         let [top] = &reply.partitions[..] else {
             panic!("{reply:?}")
         };
         assert_eq!((top.group, &*top.table, top.bytes), (8, "rides", 6));
         assert!((top.cpu - 0.3).abs() < 1e-9);
         assert_eq!(top.end, r#"{"id":{"S":"x"}}"#);
-        let keys = get_top("keys", 0).unwrap().keys;
+        let keys = get_top(TopKind::Keys, 0).unwrap().keys;
         assert_eq!(keys.len(), 2);
         assert_eq!(keys[0].key, r#"{"id":{"S":"x"}}"#);
         assert!((keys[0].requests_per_second - 15.0).abs() < 1e-9);
         assert!(matches!(
-            get_top("rows", 0),
+            get_top(TopKind::Unspecified, 0),
             Err(ControlError::Invalid { field: "kind", .. })
         ));
     }
@@ -374,7 +374,7 @@ mod tests {
     fn filters_partitions_by_table() {
         let of = |account: &str, table: &str| -> Result<Vec<u64>, ControlError> {
             let request = GetTopRequest {
-                kind: "partitions".into(),
+                kind: TopKind::Partitions.into(),
                 account: account.into(),
                 table: table.into(),
                 ..Default::default()

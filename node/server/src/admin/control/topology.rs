@@ -9,11 +9,10 @@ use kv_core::meta::View;
 use kv_core::meta::records::{Address, GroupRecord, Node, RestartLock, Role, Settings};
 use kv_core::meta::wire::{
     AcquireRestartLock, Change, ChangeRing, Configure, NodeChange, NodeEvent, NodeTokens,
-    PlacementChange,
 };
 use kv_core::reactor::{IndexBuild, SchedulerStatus};
 use kv_core::scheduler::plan;
-use kv_proto::admin::{self, GetClusterResponse, GetProgressResponse};
+use kv_proto::admin::{self, GetClusterResponse, GetProgressResponse, MoveStep};
 
 use crate::admin::ControlError;
 
@@ -60,16 +59,10 @@ pub fn change_ring(request: admin::ChangeRingRequest) -> Result<Change, ControlE
             weight: node.weight,
         })
     });
-    let positions = request.placements.into_iter().map(|new| {
-        Ok(PlacementChange {
-            group: new.group,
-            placement_token: token(&new.placement_token, "placements.placement_token")?,
-        })
-    });
     Ok(Change::ChangeRing(ChangeRing {
         expected_epoch: request.expected_epoch,
         nodes: nodes.collect::<Result<_, ControlError>>()?,
-        placements: positions.collect::<Result<_, ControlError>>()?,
+        placements: Vec::new(),
     }))
 }
 
@@ -284,7 +277,7 @@ pub fn progress(view: &View, scheduler_status: &SchedulerStatus) -> GetProgressR
                 .map_or_else(|| "metadata".to_owned(), |t| t.name.clone()),
             from: source_node(group),
             to: target_node(group),
-            step: step(group, scheduler_status).to_owned(),
+            step: step(group, scheduler_status).into(),
             bytes_done: scheduler_status
                 .moving
                 .get(&group.id)
@@ -339,17 +332,17 @@ fn target_node(group: &GroupRecord) -> u64 {
     new.map_or(0, |m| m.node)
 }
 
-fn step(group: &GroupRecord, scheduler_status: &SchedulerStatus) -> &'static str {
+fn step(group: &GroupRecord, scheduler_status: &SchedulerStatus) -> MoveStep {
     let new = target_node(group);
     let learner = group
         .members
         .iter()
         .find(|m| m.node == new && m.role() == Role::Learner);
     match learner {
-        _ if new == 0 && group.id != GroupId::META.0 => "Removing",
-        None => "Waiting",
-        Some(m) if scheduler_status.caught_up.contains(&m.replica) => "Switching",
-        Some(_) => "Copying",
+        _ if new == 0 && group.id != GroupId::META.0 => MoveStep::Removing,
+        None => MoveStep::Waiting,
+        Some(m) if scheduler_status.caught_up.contains(&m.replica) => MoveStep::Switching,
+        Some(_) => MoveStep::Copying,
     }
 }
 

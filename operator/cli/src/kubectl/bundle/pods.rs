@@ -19,7 +19,7 @@ use kv_operator_core::error_chain::chain;
 use kv_operator_core::platform::kubernetes::names::{self, port};
 use kv_proto::admin::{
     GetClusterRequest, GetIdentityRequest, GetNodeStatusRequest, GetProgressRequest,
-    GetRegionsRequest, GetTopRequest,
+    GetRegionsRequest, GetTopRequest, TopKind,
 };
 use kv_proto::client::ClientTls;
 use serde_json::Value;
@@ -190,7 +190,7 @@ pub async fn admin_view(pod: &Pod, tls: &ClientTls) -> Vec<Entry> {
     // Only the metadata leader knows the load and the state of the peer regions.
     if is_leader {
         let request = GetTopRequest {
-            kind: "partitions".to_owned(),
+            kind: TopKind::Partitions.into(),
             limit: PARTITIONS_MAX,
             ..GetTopRequest::default()
         };

@@ -35,7 +35,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const SHORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of applying a cache's objects.
-enum Applied {
+enum CacheApplied {
     /// Holds a digest of the mounted Secrets.
     Done(String),
     Blocked(Report),
@@ -58,7 +58,7 @@ impl Reconciled for KvCache {
             Ok(applied) => applied,
             Err(error) => {
                 let reason = Reason::CacheMisconfigured;
-                Applied::Blocked(stored.workload.report_rejection(error, reason)?)
+                CacheApplied::Blocked(stored.workload.report_rejection(error, reason)?)
             }
         };
         // Proxies of an earlier spec may be running although this one is blocked.
@@ -80,16 +80,16 @@ impl Reconciled for KvCache {
         let writer = &stored.writer;
         let hibernates = cluster.as_ref().is_ok_and(|cluster| cluster.hibernates());
         let (mut report, is_refreshing) = match applied {
-            Applied::Blocked(report) => (
+            CacheApplied::Blocked(report) => (
                 report,
                 has_proxies && refresh_keys(self, context, writer).await?,
             ),
-            Applied::Paused => (
+            CacheApplied::Paused => (
                 report_paused(self, &deployment, has_service),
                 has_proxies && refresh_keys(self, context, writer).await?,
             ),
-            Applied::Done(_) if hibernates => (report_hibernated(), false),
-            Applied::Done(digest) => (
+            CacheApplied::Done(_) if hibernates => (report_hibernated(), false),
+            CacheApplied::Done(digest) => (
                 report(&deployment),
                 refresh_secrets(self, context, writer, &digest).await?,
             ),
@@ -126,17 +126,17 @@ async fn apply<D: NodeClient>(
     cache: &KvCache,
     context: &Context<D>,
     stored: &mut Objects,
-) -> Result<Applied, Error> {
+) -> Result<CacheApplied, Error> {
     if let Some(invalid) = Report::invalid(&cache_rules::violations(cache)) {
-        return Ok(Applied::Blocked(invalid));
+        return Ok(CacheApplied::Blocked(invalid));
     }
     let cluster = match context.cluster(cache, cache.cluster_name()) {
         Ok(cluster) => cluster,
-        Err(missing) => return Ok(Applied::Blocked(missing)),
+        Err(missing) => return Ok(CacheApplied::Blocked(missing)),
     };
     let (reader, name) = (stored.writer.reader(), cache.cluster_name());
     if cluster.spec.paused == Some(true) {
-        return Ok(Applied::Paused);
+        return Ok(CacheApplied::Paused);
     }
     let identity = reader.secret(&names::identity(name)).await?;
     let identity = identity.map(IdentitySecret::read).transpose()?;
@@ -146,7 +146,7 @@ async fn apply<D: NodeClient>(
     let (Some(identity), Some(access)) = (identity, access) else {
         let message = format!("waiting for KvCluster {name} to be created");
         let waiting = Health::Reconciling.because(Reason::ClusterNotReady, message);
-        return Ok(Applied::Blocked(waiting));
+        return Ok(CacheApplied::Blocked(waiting));
     };
     // The Service comes first, because the client certificate must get its names.
     stored.apply(&cluster, objects::service(cache)).await?;
@@ -181,7 +181,7 @@ async fn apply<D: NodeClient>(
     let cluster_id = &identity.file.cluster_id;
     let deployment = objects::deployment(cache, &cluster, cluster_id, &context.node_defaults);
     stored.apply_deployment(&cluster, deployment).await?;
-    Ok(Applied::Done(digest))
+    Ok(CacheApplied::Done(digest))
 }
 
 /// Writes the proxies' Secret, and returns its public part. A good certificate is kept.

@@ -18,14 +18,13 @@ use crate::controller::context::Context;
 use crate::controller::driver::{BACKOFF_MAX, LastingFailure};
 use crate::controller::status::StatusWriter;
 use crate::model::event::Journal;
-use crate::model::operations::OperationRequests;
 use crate::model::validate::validate;
 use crate::plan::recommend::{Recommender, Sample};
 use crate::platform::Observe;
 use crate::platform::kubernetes::api::Writer;
 use crate::platform::kubernetes::desired::Desired;
 use crate::platform::kubernetes::error::Class;
-use crate::platform::kubernetes::{self, KubernetesPlatform, names};
+use crate::platform::kubernetes::{self, KubernetesPlatform, names, records};
 use crate::reconcile::{self, Request, status};
 
 /// The minimum interval between status writes that change no condition.
@@ -167,14 +166,17 @@ impl<D: DataPlane> ClusterReconciler<D> {
         platform.set_desired(desired, now);
         let keys = Keys::of(&cluster, &context.keys);
         platform.set_access_keys(keys.declared());
-        let request = Request {
-            cluster: &cluster,
-            object: &latest,
-            operations: &operations(object),
-            rejected_spec: None,
-            now,
+        let result = async {
+            let operations = records::annotation("KvCluster", &object.metadata, names::OPERATIONS)?;
+            let request = Request {
+                cluster: &cluster,
+                object: &latest,
+                operations: &operations.unwrap_or_default(),
+                rejected_spec: None,
+                now,
+            };
+            reconcile::run(platform, &mut self.dataplane, &request, &mut self.journal).await
         };
-        let result = reconcile::run(platform, &mut self.dataplane, &request, &mut self.journal);
         let mut outcome = match result.await {
             Ok(outcome) => outcome,
             Err(error) => {
@@ -231,22 +233,6 @@ impl<D: DataPlane> ClusterReconciler<D> {
         events::publish(&context.publisher, object, &previous, status).await;
         Ok(true)
     }
-}
-
-/// Reads the operation requests. An unreadable annotation is logged and ignored.
-fn operations(object: &KvCluster) -> OperationRequests {
-    let Some(text) = names::annotation(&object.metadata, names::OPERATIONS) else {
-        return OperationRequests::default();
-    };
-    serde_json::from_str(text).unwrap_or_else(|error| {
-        tracing::warn!(
-            cluster = object.name_any(),
-            %error,
-            "ignoring the invalid annotation {}; fix or remove it",
-            names::OPERATIONS
-        );
-        OperationRequests::default()
-    })
 }
 
 /// Truncates a time to the precision of a condition.

@@ -4,8 +4,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use kube::ResourceExt;
-use kv_crd::KvCluster;
 use kv_crd::condition::{self, ConditionType, Reason};
+use kv_crd::{KvCluster, PeerState};
 use kv_ring::NodeId;
 use tokio::time::Instant;
 
@@ -118,7 +118,11 @@ impl Requeue {
 }
 
 fn is_connecting(outcome: &Outcome) -> bool {
-    outcome.status.regions.iter().any(|peer| peer.state != "Up")
+    outcome
+        .status
+        .regions
+        .iter()
+        .any(|peer| peer.state != PeerState::Up)
 }
 
 /// Returns between one and two times [`DORMANT`], depending on the cluster's name.

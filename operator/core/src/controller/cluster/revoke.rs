@@ -10,9 +10,9 @@ use kv_crd::KvCluster;
 use crate::controller::access_key::Keys;
 use crate::controller::context::Context;
 use crate::model::access::AccessPolicy;
-use crate::platform::access::{self, FILE_NAME, LEDGER_NAME, Stored};
+use crate::platform::access::{self, FILE_NAME, LEDGER_NAME};
 use crate::platform::kubernetes::api::Writer;
-use crate::platform::kubernetes::{DEFAULTS, Error, names};
+use crate::platform::kubernetes::{DEFAULTS, Error, names, records};
 
 /// Needs nothing but the Secret with the access configuration. A failure is only logged, because
 /// the cluster's status already reports a problem, and its reconcile is repeated.
@@ -38,17 +38,19 @@ async fn try_revoke<D>(
         return Ok(());
     };
     let (owners, uid) = (secret.owner_references(), cluster.metadata.uid.as_ref());
-    let is_own = owners.iter().any(|owner| Some(&owner.uid) == uid);
-    let entries = secret.data.get_or_insert_default();
-    let text = |entry: &str| String::from_utf8(entries.get(entry)?.0.clone()).ok();
-    let stored = Stored::read(text(LEDGER_NAME), text(FILE_NAME)).filter(|_| is_own);
+    if !owners.iter().any(|owner| Some(&owner.uid) == uid) {
+        return Ok(());
+    }
+    let stored = records::access_files(&secret)?;
     // The stored configuration decides whether keys are required, because the spec is not applied.
     let keys = Keys::select(&namespace, &name, false, &context.keys).declared();
     let grace_period = AccessPolicy::of(&cluster.spec, DEFAULTS).grace_period;
-    let files = stored.and_then(|it| access::revoke(&it, keys, grace_period, now.as_second()));
+    let files = access::revoke(&stored, keys, grace_period, now.as_second())
+        .map_err(|error| records::damaged_access(&secret, FILE_NAME, &error))?;
     let Some(files) = files else {
         return Ok(());
     };
+    let entries = secret.data.get_or_insert_default();
     for (entry, json) in [
         (LEDGER_NAME, files.ledger_json()),
         (FILE_NAME, files.config),

@@ -18,7 +18,7 @@ use crate::platform::kubernetes::error::Class;
 
 /// The state that the reconciles of all tables share. They use the pooled connections, so they do
 /// not depend on the type of the data plane.
-pub struct Context {
+pub struct TableContext {
     pub client: Client,
     pub metrics: Metrics,
     pub publisher: Publisher,
@@ -38,22 +38,22 @@ impl Failure for Error {
     }
 }
 
-impl Reconciler<Context> for TableReconciler {
+impl Reconciler<TableContext> for TableReconciler {
     type Object = KvTable;
     type Error = Error;
 
-    fn new(_: &Context) -> Self {
+    fn new(_: &TableContext) -> Self {
         Self::default()
     }
 
-    async fn wait_for_caches(context: &Context) {
+    async fn wait_for_caches(context: &TableContext) {
         context.clusters.wait_until_listed().await;
         context.restores.wait_until_listed().await;
     }
 
     async fn run(
         &mut self,
-        context: &Context,
+        context: &TableContext,
         object: &KvTable,
     ) -> Result<Option<Duration>, Error> {
         let duplicate = older_duplicate(&context.tables, object);

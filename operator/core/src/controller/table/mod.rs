@@ -18,5 +18,5 @@ mod controller;
 mod reconciler;
 mod status;
 
-pub use controller::Context;
+pub use controller::TableContext;
 pub use reconciler::TableReconciler;

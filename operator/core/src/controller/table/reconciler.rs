@@ -12,14 +12,14 @@ use kv_crd::table_settings_rules::OWNER_TAG;
 use kv_crd::{KvCluster, KvTable, KvTableStatus, NodeState, kstatus, table_rules};
 use tokio::time::timeout;
 
-use super::Context;
+use super::TableContext;
 use super::status::{self, Difference, Seen};
 use crate::admin_client::tables::{self, Tables};
 use crate::controller::connections::ClusterConnection;
 use crate::controller::status::StatusWriter;
 use crate::controller::{backup, finalizer};
 use crate::model::event::{Event, Journal, Kind};
-use crate::plan::table::{Change, Declared, Finalization, ObservedTable, Step};
+use crate::plan::table::{Change, Declared, Finalization, ObservedTable, TableStep};
 use crate::plan::table_settings::SettingChange;
 use crate::platform::kubernetes::api::call;
 use crate::platform::kubernetes::error::Class;
@@ -88,7 +88,7 @@ impl TableReconciler {
     /// A request to the API server or to the nodes failed.
     pub async fn reconcile(
         &mut self,
-        context: &Context,
+        context: &TableContext,
         object: &KvTable,
         older_duplicate: Option<&KvTable>,
     ) -> Result<Option<Duration>, Error> {
@@ -106,7 +106,7 @@ impl TableReconciler {
 
     async fn try_reconcile(
         &mut self,
-        context: &Context,
+        context: &TableContext,
         object: &KvTable,
         older_duplicate: Option<&KvTable>,
     ) -> Result<Option<Duration>, Error> {
@@ -179,7 +179,7 @@ impl TableReconciler {
 
     async fn report_failure(
         &mut self,
-        context: &Context,
+        context: &TableContext,
         object: &KvTable,
         error: &tables::Error,
     ) -> Result<(), Error> {
@@ -201,7 +201,7 @@ impl TableReconciler {
     /// it, and no other object declares it.
     async fn finalize(
         &mut self,
-        context: &Context,
+        context: &TableContext,
         object: &KvTable,
     ) -> Result<Option<Duration>, Error> {
         if !finalizer::has(object, names::TABLE_FINALIZER) {
@@ -281,7 +281,7 @@ impl TableReconciler {
     /// Writes the status if it has changed, and publishes events.
     async fn write(
         &mut self,
-        context: &Context,
+        context: &TableContext,
         object: &KvTable,
         seen: Seen,
     ) -> Result<(), Error> {
@@ -334,7 +334,7 @@ fn cluster_of(object: &KvTable) -> ObjectRef<KvCluster> {
 
 /// Selects the serving nodes of the table's cluster.
 async fn target(
-    context: &Context,
+    context: &TableContext,
     object: &KvTable,
     cluster: Option<&KvCluster>,
 ) -> Result<Target, Unreachable> {
@@ -439,7 +439,7 @@ async fn converge(
         declared.settings.policy_revision = written.map(|(_, revision)| revision);
         let found = tables.observe(&declared).await?;
         match (declared.step(found.as_ref()), found) {
-            (Step::Create, _) => {
+            (TableStep::Create, _) => {
                 if let Some(restore) = awaited_restore {
                     let why = format!(
                         "KvRestore {restore} has not created the table; if it has ended, restore \
@@ -452,8 +452,8 @@ async fn converge(
                 tables.create(&declared).await?;
                 return Ok(Some((Seen::Absent, BUSY)));
             }
-            (Step::AwaitReplica(why), _) => return Ok(Some((Seen::Awaited(why), WAITING))),
-            (Step::Change(change), Some(found)) if attempts < CHANGES_MAX => {
+            (TableStep::AwaitReplica(why), _) => return Ok(Some((Seen::Awaited(why), WAITING))),
+            (TableStep::Change(change), Some(found)) if attempts < CHANGES_MAX => {
                 attempts += 1;
                 match tables.change(&declared.name, &found, &change).await {
                     Ok(revision)
@@ -475,7 +475,8 @@ async fn converge(
                 }
             }
             (
-                step @ (Step::Done | Step::ReplicasDiffer(_) | Step::IndexDiffers(_)),
+                step
+                @ (TableStep::Done | TableStep::ReplicasDiffer(_) | TableStep::IndexDiffers(_)),
                 Some(found),
             ) => {
                 // `DescribeTable` does not show auto scaling, so the nodes compare it themselves.
@@ -495,23 +496,29 @@ async fn converge(
     }
 }
 
-fn settled(step: Step, found: ObservedTable, rejections: &[String]) -> (Seen, Duration) {
+fn settled(step: TableStep, found: ObservedTable, rejections: &[String]) -> (Seen, Duration) {
     match step {
         _ if !rejections.is_empty() => {
-            let has_more = matches!(step, Step::Change(_) | Step::Wait);
+            let has_more = matches!(step, TableStep::Change(_) | TableStep::Wait);
             let difference = Difference::Setting(rejections.join("; "));
             let interval = if has_more { BUILDING } else { BACKOFF_MAX };
             (Seen::Table(found, Some(difference)), interval)
         }
-        Step::Drifted(why) => (Seen::Table(found, Some(Difference::Keys(why))), STEADY),
-        Step::ReplicasDiffer(why) => (Seen::Table(found, Some(Difference::Replicas(why))), STEADY),
-        Step::IndexDiffers(why) => (Seen::Table(found, Some(Difference::Setting(why))), STEADY),
-        Step::Done => (Seen::Table(found, None), STEADY),
+        TableStep::Drifted(why) => (Seen::Table(found, Some(Difference::Keys(why))), STEADY),
+        TableStep::ReplicasDiffer(why) => {
+            (Seen::Table(found, Some(Difference::Replicas(why))), STEADY)
+        }
+        TableStep::IndexDiffers(why) => {
+            (Seen::Table(found, Some(Difference::Setting(why))), STEADY)
+        }
+        TableStep::Done => (Seen::Table(found, None), STEADY),
         // Filling a replica or an index can take hours.
-        Step::Wait if !found.replicas.is_empty() || found.settings.changing_index().is_some() => {
+        TableStep::Wait
+            if !found.replicas.is_empty() || found.settings.changing_index().is_some() =>
+        {
             (Seen::Table(found, Some(Difference::Pending)), WAITING)
         }
-        Step::Create | Step::AwaitReplica(_) | Step::Change(_) | Step::Wait => {
+        TableStep::Create | TableStep::AwaitReplica(_) | TableStep::Change(_) | TableStep::Wait => {
             (Seen::Table(found, Some(Difference::Pending)), BUSY)
         }
     }
@@ -519,17 +526,31 @@ fn settled(step: Step, found: ObservedTable, rejections: &[String]) -> (Seen, Du
 
 /// Returns the oldest remaining `KvTable` that declares the table of a deleted one. It may have
 /// been applied a moment ago, so the objects are read from the API server.
-async fn successor(context: &Context, object: &KvTable) -> Result<Option<Declared>, Error> {
+async fn successor(context: &TableContext, object: &KvTable) -> Result<Option<Declared>, Error> {
     let api = api::<DeserializeGuard<KvTable>>(context, object);
     let params = ListParams::default();
     let all = call(&context.metrics, "list", "KvTable", "", api.list(&params)).await?;
-    let remaining = all.into_iter().filter_map(|it| it.0.ok()).filter(|other| {
-        other.metadata.deletion_timestamp.is_none()
-            && other.spec.cluster_name == object.spec.cluster_name
+    let declaring = remaining(all.items)?.into_iter().filter(|other| {
+        other.spec.cluster_name == object.spec.cluster_name
             && other.table_name() == object.table_name()
     });
-    let oldest = remaining.min_by_key(|it| (it.creation_timestamp().map(|at| at.0), it.name_any()));
+    let oldest = declaring.min_by_key(|it| (it.creation_timestamp().map(|at| at.0), it.name_any()));
     Ok(oldest.as_ref().map(Declared::of))
+}
+
+/// Returns the objects that are not being deleted. One that cannot be parsed is an error, because
+/// it may declare the table that is about to be deleted.
+fn remaining(all: Vec<DeserializeGuard<KvTable>>) -> Result<Vec<KvTable>, kubernetes::Error> {
+    let remaining = all
+        .into_iter()
+        .filter(|it| it.meta().deletion_timestamp.is_none());
+    let parsed: Result<_, _> = remaining.map(|it| it.0).collect();
+    parsed.map_err(|invalid| kubernetes::Error::Damaged {
+        kind: "KvTable",
+        name: invalid.metadata.name.unwrap_or_default(),
+        what: invalid.error,
+        remedy: "correct it, or upgrade the operator",
+    })
 }
 
 /// Takes the next step of deleting an owned table, or of handing it over. Returns `None` if the
@@ -570,7 +591,11 @@ async fn delete(
 }
 
 /// Adds or removes the finalizer, provided that the object has not changed since it was read.
-async fn set_finalizer(context: &Context, object: &KvTable, is_wanted: bool) -> Result<(), Error> {
+async fn set_finalizer(
+    context: &TableContext,
+    object: &KvTable,
+    is_wanted: bool,
+) -> Result<(), Error> {
     let access = (&context.client, &context.metrics);
     match finalizer::set(access, object, names::TABLE_FINALIZER, is_wanted).await {
         Err(error) if error.class() == Class::NotFound => Ok(()),
@@ -579,14 +604,14 @@ async fn set_finalizer(context: &Context, object: &KvTable, is_wanted: bool) -> 
 }
 
 /// Returns the name of a `KvRestore` that has yet to create the table.
-fn awaited_restore(context: &Context, object: &KvTable) -> Option<String> {
+fn awaited_restore(context: &TableContext, object: &KvTable) -> Option<String> {
     let restores = context
         .restores
         .state_filter(|one| backup::will_create(one, object));
     restores.iter().map(|restore| restore.name_any()).min()
 }
 
-fn api<K>(context: &Context, object: &KvTable) -> Api<K>
+fn api<K>(context: &TableContext, object: &KvTable) -> Api<K>
 where
     K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>,
 {
@@ -596,7 +621,7 @@ where
     )
 }
 
-fn api_of_clusters(context: &Context, object: &KvTable) -> Api<KvCluster> {
+fn api_of_clusters(context: &TableContext, object: &KvTable) -> Api<KvCluster> {
     api(context, object)
 }
 
@@ -606,4 +631,17 @@ fn changed(object: &KvTable, change: &impl std::fmt::Display) -> Event {
         format!("set {change} on table {}", object.table_name()),
         "the table differed from the KvTable",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_object_may_be_a_successor() {
+        let planted = serde_json::json!([{"metadata": {"name": "next"}, "spec": {"keys": 7}}]);
+        let all = serde_json::from_value(planted).expect("a list");
+        let error = remaining(all).expect_err("unreadable").to_string();
+        assert!(error.starts_with("KvTable next is damaged"), "{error}");
+    }
 }

@@ -5,10 +5,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::{Event, EventType};
 use kv_crd::condition::{ConditionType, ConditionUpdate, Reason, find};
 use kv_crd::table_settings::Managed;
-use kv_crd::{IndexBuildStatus, KvCluster, KvTable, KvTableStatus, TableOrigin};
+use kv_crd::{
+    IndexBuildStatus, KvCluster, KvTable, KvTableStatus, PeerState, TableOrigin, TableState,
+};
 
 use crate::model::event::{self as action, Kind};
-use crate::plan::table::{Declared, ObservedTable, State};
+use crate::plan::table::{Declared, ObservedTable};
 use crate::platform::kubernetes::ACCOUNT;
 
 /// The result of observing a table.
@@ -89,8 +91,9 @@ pub fn status(
         Seen::Table(found, difference) => {
             let is_ours = !matches!(difference, Some(Difference::Keys(_)));
             let is_new = status.table_id.as_ref() != Some(&found.id);
-            if matches!(found.state, State::Active | State::Updating) || is_new {
-                let is_known = is_ours && matches!(found.state, State::Active | State::Updating);
+            if matches!(found.state, TableState::Active | TableState::Updating) || is_new {
+                let is_known =
+                    is_ours && matches!(found.state, TableState::Active | TableState::Updating);
                 status.origin = is_known.then(|| declared.origin(&found));
                 let managed = Some(declared.managed(&found));
                 status.managed = managed.filter(|it| is_known && *it != Managed::default());
@@ -98,10 +101,10 @@ pub fn status(
             status.stream_arn.clone_from(&found.settings.stream_arn);
             let indexes = found.settings.indexes.iter();
             status.indexes = indexes.map(|(_, status)| status.clone()).collect();
-            status.table_status = Some(found.state.name().to_owned());
+            status.table_status = Some(found.state);
             status.replicas.clone_from(&found.replicas);
             // A replica loses its peers while it is deleted.
-            if found.state != State::Deleting {
+            if found.state != TableState::Deleting {
                 status.global = (!found.replicas.is_empty()).then_some(true);
             }
             let updates = of_table(&declared, &found, difference);
@@ -141,9 +144,9 @@ pub fn summary(seen: &Seen) -> Option<ConditionUpdate> {
             Difference::Setting(why) => (Stalled, Reason::SettingsMismatch, why.clone()),
             Difference::Replicas(why) => (Reconciling, Reason::SettingsMismatch, why.clone()),
             Difference::Pending => match (found.state, found.settings.changing_index()) {
-                (State::Creating, _) => (Reconciling, Reason::TableCreating, String::new()),
-                (State::Deleting, _) => (Reconciling, Reason::TableDeleting, String::new()),
-                (State::Active | State::Updating, index) => {
+                (TableState::Creating, _) => (Reconciling, Reason::TableCreating, String::new()),
+                (TableState::Deleting, _) => (Reconciling, Reason::TableDeleting, String::new()),
+                (TableState::Active | TableState::Updating, index) => {
                     let why = index.map(|it| format!("index {} is {}", it.name, it.status));
                     (Reconciling, Reason::TableUpdating, why.unwrap_or_default())
                 }
@@ -188,7 +191,7 @@ pub fn deletion(object: &KvTable, cluster: Option<&KvCluster>) -> String {
     };
     let peers = status.into_iter().flat_map(|status| &status.regions);
     let awaited: Vec<String> = peers
-        .filter(|peer| peer.state != "Up" && has_replica(&peer.name))
+        .filter(|peer| peer.state != PeerState::Up && has_replica(&peer.name))
         .map(|peer| format!("{} ({})", peer.name, peer.state))
         .collect();
     let why = format!("table {} is being deleted", object.table_name());
@@ -225,31 +228,31 @@ fn of_table(
             ConditionUpdate::no(ready, Reason::KeySchemaMismatch, why.clone()),
             ConditionUpdate::yes(drifted, Reason::KeySchemaMismatch, why),
         ],
-        (State::Deleting, _) => vec![ConditionUpdate::no(
+        (TableState::Deleting, _) => vec![ConditionUpdate::no(
             ready,
             Reason::TableDeleting,
             format!("table {name} is being deleted"),
         )],
-        (State::Creating, _) => vec![ConditionUpdate::no(
+        (TableState::Creating, _) => vec![ConditionUpdate::no(
             ready,
             Reason::TableCreating,
             format!("table {name} is being created"),
         )],
         // The table serves requests although a setting differs.
         (
-            State::Active | State::Updating,
+            TableState::Active | TableState::Updating,
             Some(Difference::Setting(why) | Difference::Replicas(why)),
         ) => vec![
             ConditionUpdate::yes(ready, Reason::TableActive, ""),
             ConditionUpdate::yes(drifted, Reason::SettingsMismatch, why),
         ],
-        (State::Active | State::Updating, None) => {
+        (TableState::Active | TableState::Updating, None) => {
             vec![
                 ConditionUpdate::yes(ready, Reason::TableActive, ""),
                 as_declared,
             ]
         }
-        (State::Active | State::Updating, Some(Difference::Pending)) => {
+        (TableState::Active | TableState::Updating, Some(Difference::Pending)) => {
             vec![ConditionUpdate::yes(ready, Reason::TableActive, "")]
         }
     }
@@ -377,7 +380,7 @@ mod tests {
         object
     }
 
-    fn found(state: State, owner: Option<&str>) -> ObservedTable {
+    fn found(state: TableState, owner: Option<&str>) -> ObservedTable {
         ObservedTable {
             replication: kv_crd::TableReplication::default(),
             replicas: Vec::new(),
@@ -412,16 +415,16 @@ mod tests {
         let waiting = Seen::Nothing(Reason::ClusterNotReady, "why".into());
         let (first, events) = after(&KvTableStatus::default(), waiting);
         assert_eq!(events, ["ClusterNotReady"]);
-        let creating = found(State::Creating, None);
+        let creating = found(TableState::Creating, None);
         let (second, events) = after(&first, Seen::Table(creating, None));
         assert_eq!((events, second.origin), (vec![], None));
-        let active = found(State::Active, Some("uid-1"));
+        let active = found(TableState::Active, Some("uid-1"));
         let (third, events) = after(&second, Seen::Table(active.clone(), None));
         assert_eq!(events, ["TableCreated"]);
         assert_eq!(third.origin, Some(TableOrigin::Created));
         assert_eq!(
-            (third.observed_generation, third.table_status.as_deref()),
-            (Some(3), Some("ACTIVE"))
+            (third.observed_generation, third.table_status),
+            (Some(3), Some(TableState::Active))
         );
         let (fourth, events) = after(&third, Seen::Table(active, None));
         assert_eq!((events, &fourth), (vec![], &third), "nothing new");
@@ -429,7 +432,7 @@ mod tests {
 
     #[test]
     fn reports_drift_and_its_end() {
-        let other = found(State::Active, None);
+        let other = found(TableState::Active, None);
         let drifted = Seen::Table(other.clone(), Some(Difference::Keys("why".into())));
         let (first, events) = after(&KvTableStatus::default(), drifted);
         assert_eq!(events, ["KeySchemaMismatch"]);
@@ -455,7 +458,7 @@ mod tests {
 
     #[test]
     fn clears_an_absent_table_but_keeps_an_unreachable_one() {
-        let active = found(State::Active, Some("uid-1"));
+        let active = found(TableState::Active, Some("uid-1"));
         let (there, _) = after(&KvTableStatus::default(), Seen::Table(active, None));
         let silent = Seen::Nothing(Reason::NodesUnreachable, "why".into());
         let (unseen, events) = after(&there, silent);
@@ -470,7 +473,7 @@ mod tests {
     fn replica(region: &str) -> ReplicaStatus {
         ReplicaStatus {
             region: region.into(),
-            status: "ACTIVE".into(),
+            status: TableState::Active,
         }
     }
 
@@ -478,13 +481,13 @@ mod tests {
     fn remembers_that_a_deleted_table_had_replicas() {
         let global = ObservedTable {
             replicas: vec![replica("west")],
-            ..found(State::Active, None)
+            ..found(TableState::Active, None)
         };
         let (there, _) = after(&KvTableStatus::default(), Seen::Table(global, None));
-        let (leaving, _) = after(&there, Seen::Table(found(State::Deleting, None), None));
+        let (leaving, _) = after(&there, Seen::Table(found(TableState::Deleting, None), None));
         let (gone, _) = after(&leaving, Seen::Awaited("why".into()));
         assert_eq!((gone.global, gone.table_id), (Some(true), None));
-        let (regional, _) = after(&there, Seen::Table(found(State::Active, None), None));
+        let (regional, _) = after(&there, Seen::Table(found(TableState::Active, None), None));
         assert_eq!(regional.global, None);
     }
 
@@ -508,9 +511,9 @@ mod tests {
 
     #[test]
     fn a_deletion_names_the_regions_that_it_waits_for() {
-        let peer = |name: &str, state: &str| PeerStatus {
+        let peer = |name: &str, state: PeerState| PeerStatus {
             name: name.into(),
-            state: state.into(),
+            state,
             tables: 1,
             lag_seconds: 0,
             silent_seconds: None,
@@ -518,9 +521,9 @@ mod tests {
         };
         let mut cluster = KvCluster::new("cluster", KvClusterSpec::default());
         cluster.status.get_or_insert_default().regions = vec![
-            peer("west", "Down"),
-            peer("north", "Up"),
-            peer("south", "Down"),
+            peer("west", PeerState::Down),
+            peer("north", PeerState::Up),
+            peer("south", PeerState::Down),
         ];
         let mut table = object();
         assert_eq!(
@@ -554,7 +557,7 @@ mod tests {
 
     #[test]
     fn deployment_tools_wait_until_the_table_matches_its_spec() {
-        let table = |difference| Seen::Table(found(State::Active, None), difference);
+        let table = |difference| Seen::Table(found(TableState::Active, None), difference);
         let (reconciling, stalled) = (
             Some(ConditionType::Reconciling),
             Some(ConditionType::Stalled),
@@ -583,7 +586,7 @@ mod tests {
 
     #[test]
     fn hibernated_takes_the_place_of_ready() {
-        let active = || Seen::Table(found(State::Active, None), None);
+        let active = || Seen::Table(found(TableState::Active, None), None);
         let (serving, _) = after(&KvTableStatus::default(), active());
         let (asleep, _) = after(&serving, Seen::Hibernated);
         let has = |status: &KvTableStatus, type_| find(&status.conditions, type_).is_some();

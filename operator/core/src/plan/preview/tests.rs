@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use kv_crd::{KvCluster, KvClusterSpec};
-use kv_proto::admin::{Node, RestartLock};
+use kv_proto::admin::{MembershipState, Node, RestartLock};
 
 use super::*;
 use crate::model::Defaults;
@@ -36,7 +36,7 @@ impl Fixture {
             zone: member.zone.clone(),
             host: format!("h{}", member.id),
             weight: 1,
-            state: "Up".into(),
+            state: MembershipState::Up.into(),
             tokens: planned[&member.id].clone(),
             incarnation: 1,
             ..Node::default()

@@ -269,11 +269,6 @@ fn down_node_blocks_the_rotation() {
             State::Unresponsive,
             "CA rotation is waiting for rides-2 to come back or be replaced",
         ),
-        (
-            State::TooOld,
-            "CA rotation is waiting for rides-2 to be upgraded to a version that reports its \
-             certificates",
-        ),
     ] {
         let mut cluster = Cluster::new(3);
         cluster.nodes[1].state = Some(state);
@@ -324,7 +319,7 @@ fn rotates_an_old_ca() {
 #[test]
 fn sends_certificates_only_to_unresponsive_nodes_outside_a_rotation() {
     let mut cluster = Cluster::new(2);
-    cluster.nodes[0].state = Some(State::TooOld);
+    cluster.nodes[0].state = Some(State::Late);
     cluster.nodes[1].state = Some(State::Down);
     assert_eq!(cluster.decide(&Policy::default()), Decision::default());
     cluster.nodes[1].state = Some(State::Unresponsive);

@@ -2,7 +2,7 @@ use kv_crd::table_settings::IndexStatus;
 use kv_crd::{KvTable, TableBilling, TableReplication};
 
 use super::*;
-use crate::plan::table::{Change, Declared, ObservedTable, State, Step};
+use crate::plan::table::{Change, Declared, ObservedTable, TableStep};
 
 const BY_DAY: &str =
     "globalIndexes: [{name: by_day, keys: {partition: {name: day, type: String}}}]";
@@ -17,20 +17,20 @@ fn declared(fields: &str) -> Declared {
 }
 
 /// Returns a table that has the indexes of these fields, all in one status.
-fn table(fields: &str, status: &str) -> ObservedTable {
+fn table(fields: &str, status: TableState) -> ObservedTable {
     let declared = declared(fields);
     let with_status = |index: Index| {
         let status = IndexStatus {
             name: index.name.clone(),
             arn: String::new(),
-            status: status.to_owned(),
+            status,
         };
         (index, status)
     };
     ObservedTable {
         id: "id-1".into(),
         arn: "arn".into(),
-        state: State::Active,
+        state: TableState::Active,
         keys: declared.keys,
         billing: TableBilling::default(),
         deletion_protection: false,
@@ -62,14 +62,14 @@ fn changed(before: &str, now: &str, found: &ObservedTable) -> Declared {
 
 fn next(declared: &Declared, found: &ObservedTable) -> String {
     match declared.step(Some(found)) {
-        Step::Change(Change::Setting(change)) => change.to_string(),
+        TableStep::Change(Change::Setting(change)) => change.to_string(),
         other => format!("{other:?}"),
     }
 }
 
 #[test]
 fn deletes_only_an_index_that_it_has_declared_for_this_table() {
-    let mut found = table(BY_DAY, "ACTIVE");
+    let mut found = table(BY_DAY, TableState::Active);
     assert_eq!(next(&declared(""), &found), "Done");
     let dropped = changed(BY_DAY, "", &found);
     assert_eq!(
@@ -86,11 +86,11 @@ fn deletes_only_an_index_that_it_has_declared_for_this_table() {
 #[test]
 fn changes_one_index_at_a_time_but_cancels_a_build() {
     assert_eq!(
-        next(&declared(BY_DAY), &table("", "")),
+        next(&declared(BY_DAY), &table("", TableState::Active)),
         "index by_day to present"
     );
-    let mut building = table(BY_DAY, "CREATING");
-    for state in [State::Active, State::Updating] {
+    let mut building = table(BY_DAY, TableState::Creating);
+    for state in [TableState::Active, TableState::Updating] {
         building.state = state;
         assert_eq!(next(&declared(BY_DAY), &building), "Wait");
         assert_eq!(next(&declared(BY_CITY), &building), "Wait");
@@ -109,13 +109,19 @@ fn changes_one_index_at_a_time_but_cancels_a_build() {
 #[test]
 fn cannot_add_a_local_index() {
     let local = "localIndexes: [{name: by_fare, sort: {name: fare, type: Number}}]";
-    assert_eq!(next(&declared(local), &table(local, "ACTIVE")), "Done");
-    assert!(next(&declared(local), &table("", "")).contains("local indexes cannot change"));
+    assert_eq!(
+        next(&declared(local), &table(local, TableState::Active)),
+        "Done"
+    );
+    assert!(
+        next(&declared(local), &table("", TableState::Active))
+            .contains("local indexes cannot change")
+    );
 }
 
 #[test]
 fn removes_only_settings_that_it_has_declared() {
-    let mut found = table("", "");
+    let mut found = table("", TableState::Active);
     found.settings.stream = StreamView::KeysOnly;
     found.settings.tags = [("team".into(), "a".into()), ("theirs".into(), "b".into())].into();
     found.settings.policy_revision = Some("1".into());
@@ -136,7 +142,7 @@ fn removes_only_settings_that_it_has_declared() {
 
 #[test]
 fn ends_a_stream_before_it_starts_another() {
-    let (wanted, mut found) = (declared("stream: NewImage"), table("", ""));
+    let (wanted, mut found) = (declared("stream: NewImage"), table("", TableState::Active));
     assert_eq!(next(&wanted, &found), "the stream to NewImage");
     found.settings.stream = StreamView::KeysOnly;
     assert_eq!(next(&wanted, &found), "the stream to Disabled");
@@ -144,7 +150,10 @@ fn ends_a_stream_before_it_starts_another() {
 
 #[test]
 fn writes_the_policy_again_if_its_revision_changes() {
-    let (mut wanted, mut found) = (declared("resourcePolicy: '{}'"), table("", ""));
+    let (mut wanted, mut found) = (
+        declared("resourcePolicy: '{}'"),
+        table("", TableState::Active),
+    );
     wanted.settings.policy_revision = Some("1".into());
     for (revision, expected) in [
         (None, "the resource policy"),
@@ -161,14 +170,17 @@ fn only_the_first_region_changes_what_all_regions_share() {
     let fields = format!("replicas: [east, west], stream: KeysOnly, {BY_DAY}");
     let mut wanted = declared(&fields);
     wanted.region = Some("east".into());
-    assert_eq!(next(&wanted, &table("", "")), "the stream to KeysOnly");
+    assert_eq!(
+        next(&wanted, &table("", TableState::Active)),
+        "the stream to KeysOnly"
+    );
     wanted.region = Some("west".into());
-    assert!(next(&wanted, &table("", "")).starts_with("ReplicasDiffer"));
+    assert!(next(&wanted, &table("", TableState::Active)).starts_with("ReplicasDiffer"));
 }
 
 #[test]
 fn never_lowers_the_warm_throughput() {
-    let mut found = table("", "");
+    let mut found = table("", TableState::Active);
     (
         found.settings.warm.read_units,
         found.settings.warm.write_units,

@@ -7,6 +7,7 @@ use kv_access::config::{KeyPair, Tls, TokenIssuer, User};
 use kv_access::policy::Identity;
 use kv_access::{Config, Role};
 use kv_crd::access::AccessRole;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::ACCOUNT;
@@ -32,27 +33,25 @@ pub struct Ledger {
     stored_at: i64,
     cluster_key: Option<Rotating<ClusterKey>>,
     /// The declared keys, by name.
-    keys: BTreeMap<String, Entry>,
+    keys: BTreeMap<String, KeyEntry>,
     certificate: Option<Served>,
     /// The last known issuer, which stays in use while it cannot be read.
-    #[serde(default)]
     token_issuer: Option<TokenIssuer>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Entry {
+struct KeyEntry {
     /// A new object of the same name must not inherit the pairs.
     uid: String,
     /// Whether the pairs sign sessions. Such a pair must never have been published.
-    #[serde(default)]
     is_role: bool,
     /// The rotation request for which the current pair was generated.
     rotated_at: Option<String>,
     pairs: Rotating<KeyPair>,
 }
 
-impl Entry {
+impl KeyEntry {
     fn is_of(&self, key: &DeclaredKey) -> bool {
         self.uid == key.uid && self.is_role == key.sessions.is_some()
     }
@@ -109,7 +108,7 @@ pub struct Sources {
 
 /// Everything from which the next configuration is built, except for the previous one.
 #[derive(Clone, Debug)]
-pub struct Inputs<'a> {
+pub struct AccessInputs<'a> {
     /// The settings of the cluster.
     pub policy: &'a AccessPolicy,
     /// The declared keys. They have different names.
@@ -153,7 +152,7 @@ pub struct Next {
 /// Builds the files that follow `previous`. They equal `previous` if nothing is due. Otherwise they
 /// may have new random keys, so a caller must store them before it uses them.
 #[must_use]
-pub fn next(previous: Option<&Stored>, inputs: &Inputs<'_>) -> Next {
+pub fn next(previous: Option<&Stored>, inputs: &AccessInputs<'_>) -> Next {
     let mut ledger = previous
         .map(|files| files.ledger.clone())
         .unwrap_or_default();
@@ -182,7 +181,7 @@ pub fn next(previous: Option<&Stored>, inputs: &Inputs<'_>) -> Next {
 
 /// Reports a supplied certificate that covers none of the names that clients are known to use. It
 /// is served anyway, because clients may use yet another name.
-fn missing_name(inputs: &Inputs<'_>) -> Option<String> {
+fn missing_name(inputs: &AccessInputs<'_>) -> Option<String> {
     let (tls, host) = (inputs.policy.tls.as_ref()?, inputs.host);
     let secret_name = tls.secret_name.as_ref()?;
     let pair = inputs.sources.certificate.as_ref()?.as_ref().ok()?;
@@ -201,16 +200,18 @@ fn missing_name(inputs: &Inputs<'_>) -> Option<String> {
 /// if the configuration stays the same.
 ///
 /// No new pair could be published, so a rotation waits unless it revokes its key at once.
-#[must_use]
+///
+/// # Errors
+/// The stored configuration is damaged.
 pub fn revoke(
     previous: &Stored,
     mut keys: Vec<DeclaredKey>,
     grace_period: Duration,
     now: i64,
-) -> Option<Stored> {
-    let config: Config = serde_json::from_str(&previous.config).ok()?;
+) -> serde_json::Result<Option<Stored>> {
+    let config: Config = parse(&previous.config)?;
     if config.allow_unauthenticated {
-        return None;
+        return Ok(None);
     }
     keys.retain(|key| previous.ledger.entry(key).is_some());
     for key in keys.iter_mut().filter(|key| !key.grace_period.is_zero()) {
@@ -232,7 +233,7 @@ pub fn revoke(
         certificate: Some(Err(String::new())),
         token_issuer: Some(Err(String::new())),
     };
-    let inputs = Inputs {
+    let inputs = AccessInputs {
         policy: &policy,
         keys: &keys,
         sources: &sources,
@@ -242,17 +243,23 @@ pub fn revoke(
         now,
     };
     let files = next(Some(previous), &inputs).files;
-    files.filter(|files| files.config != previous.config)
+    Ok(files.filter(|files| files.config != previous.config))
+}
+
+/// Parses a file with keys. The parser's own error could quote one.
+fn parse<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
+    serde_json::from_str(json).map_err(|error| {
+        serde::de::Error::custom(format!("invalid content at column {}", error.column()))
+    })
 }
 
 impl Stored {
-    /// Parses the files. Returns `None` if the ledger is missing or damaged.
-    #[must_use]
-    pub fn read(ledger: Option<String>, config: Option<String>) -> Option<Self> {
-        Some(Self {
-            ledger: serde_json::from_str(&ledger?).ok()?,
-            config: config.unwrap_or_default(),
-        })
+    /// Parses the ledger. The configuration is derived from it, and is rewritten if it differs.
+    ///
+    /// # Errors
+    /// The ledger is damaged.
+    pub fn read(ledger: &str, config: String) -> serde_json::Result<Self> {
+        parse(ledger).map(|ledger| Self { ledger, config })
     }
 
     /// Returns the ledger in JSON.
@@ -288,7 +295,7 @@ impl Ledger {
         (current.secret_name == secret_name).then_some(current)
     }
 
-    fn entry(&self, key: &DeclaredKey) -> Option<&Entry> {
+    fn entry(&self, key: &DeclaredKey) -> Option<&KeyEntry> {
         self.keys.get(&key.name).filter(|entry| entry.is_of(key))
     }
 
@@ -340,7 +347,7 @@ impl Ledger {
         own.any(|key| key.pair.id == id) || self.has_declared_id(id)
     }
 
-    fn update_cluster_key(&mut self, inputs: &Inputs<'_>) -> Result<(), String> {
+    fn update_cluster_key(&mut self, inputs: &AccessInputs<'_>) -> Result<(), String> {
         let Some(source) = &inputs.sources.cluster_key else {
             self.cluster_key = None;
             return Ok(());
@@ -366,7 +373,7 @@ impl Ledger {
         result
     }
 
-    fn update_keys(&mut self, inputs: &Inputs<'_>) {
+    fn update_keys(&mut self, inputs: &AccessInputs<'_>) {
         let is_open = inputs.policy.auth == Auth::Open;
         let declared = if is_open { &[] } else { inputs.keys };
         self.keys.retain(|name, entry| {
@@ -390,14 +397,14 @@ impl Ledger {
 
     /// Uses the pair in the key's own Secret if there is one, so that clients survive the loss of
     /// the ledger.
-    fn first_entry(&self, key: &DeclaredKey, published: Option<&Published>) -> Entry {
+    fn first_entry(&self, key: &DeclaredKey, published: Option<&Published>) -> KeyEntry {
         let is_role = key.sessions.is_some();
         let published = published.filter(|found| !is_role && !self.has_id(&found.pair.id));
         let (pair, rotated_at) = match published {
             Some(found) => (found.pair.clone(), found.rotated_at.clone()),
             None => (generate_pair(), key.rotated_at.clone()),
         };
-        Entry {
+        KeyEntry {
             uid: key.uid.clone(),
             is_role,
             rotated_at,
@@ -405,7 +412,7 @@ impl Ledger {
         }
     }
 
-    fn update_certificate(&mut self, inputs: &Inputs<'_>) -> Result<(), String> {
+    fn update_certificate(&mut self, inputs: &AccessInputs<'_>) -> Result<(), String> {
         let certify = |tls: &ClientTlsPolicy| match (&inputs.sources.certificate, &inputs.issuer) {
             (Some(supplied), _) => supplied.clone().map(|pair| Served { pair, issued: None }),
             (None, Some(issuer)) => issuer
@@ -417,12 +424,12 @@ impl Ledger {
         Ok(())
     }
 
-    fn update_token_issuer(&mut self, inputs: &Inputs<'_>) -> Result<(), String> {
+    fn update_token_issuer(&mut self, inputs: &AccessInputs<'_>) -> Result<(), String> {
         self.token_issuer = inputs.sources.token_issuer.clone().transpose()?;
         Ok(())
     }
 
-    fn config(&self, inputs: &Inputs<'_>) -> String {
+    fn config(&self, inputs: &AccessInputs<'_>) -> String {
         let own = self.cluster_key.iter().flat_map(Rotating::all);
         let own = own.map(|key| User::admin(&key.pair.id, &key.pair.secret, &key.account));
         let declared = inputs.keys.iter().filter_map(|key| {

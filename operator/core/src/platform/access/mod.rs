@@ -23,7 +23,7 @@ mod tests;
 mod tokens;
 
 pub use certificate::{Issuer, service_names};
-pub use ledger::{Inputs, Ledger, Next, Sources, Stored, next, revoke};
+pub use ledger::{AccessInputs, Ledger, Next, Sources, Stored, next, revoke};
 pub use secrets::{ClusterKey, Published, endpoint_settings, environment, supplied_certificate};
 pub use tokens::{audience, token_issuer};
 

@@ -49,7 +49,7 @@ impl Cluster {
             policy: &Policy::default(),
             names: service_names("rides", "there").into(),
         };
-        let inputs = Inputs {
+        let inputs = AccessInputs {
             policy: &self.policy,
             keys: &self.keys,
             sources: &self.sources,
@@ -65,7 +65,8 @@ impl Cluster {
     fn store(&mut self, now: i64) -> Config {
         let Next { files, problem } = self.next(now);
         let files = files.expect("a configuration");
-        self.stored = Stored::read(Some(files.ledger_json()), Some(files.config.clone()));
+        self.stored =
+            Some(Stored::read(&files.ledger_json(), files.config.clone()).expect("valid"));
         self.problem = problem;
         assert_eq!(self.next(now).files.as_ref(), Some(&files));
         let config = serde_json::from_str(&files.config).expect("JSON");
@@ -173,14 +174,24 @@ fn a_cluster_that_cannot_be_reconciled_only_loses_keys() {
     cluster.keys = names.map(|name| key(name, "role: Admin")).into();
     let before = cluster.store(0);
     let (stored, grace_period) = (cluster.stored.expect("stored"), Duration::ZERO);
-    assert_eq!(revoke(&stored, cluster.keys, grace_period, 1), None);
+    assert_eq!(
+        revoke(&stored, cluster.keys, grace_period, 1).expect("valid"),
+        None
+    );
+    let damaged = Stored {
+        config: "{".into(),
+        ..stored.clone()
+    };
+    assert!(revoke(&damaged, Vec::new(), grace_period, 1).is_err());
 
     let keys = vec![
         key("kept", "role: ReadOnly, rotatedAt: a"),
         key("leaked", "role: Admin, rotatedAt: a, gracePeriod: 0s"),
         key("new", "role: Admin"),
     ];
-    let files = revoke(&stored, keys, grace_period, 2).expect("a change");
+    let files = revoke(&stored, keys, grace_period, 2)
+        .expect("valid")
+        .expect("a change");
     let after: Config = serde_json::from_str(&files.config).expect("JSON");
     assert_eq!(
         (&after.tls, &after.users[0]),

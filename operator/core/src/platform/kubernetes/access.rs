@@ -13,15 +13,14 @@ use kv_crd::access::{ALLOW_USE, KvAccessKey};
 use tokio::time::Instant;
 
 use super::api::{allows_use, require_consent};
-use super::certificates::text;
 use super::error::{Class, Error};
 use super::observer::SECRET_CACHE_TTL;
-use super::{Observer, names, objects};
+use super::{Observer, names, objects, records};
 use crate::error_chain::chain;
 use crate::model::Auth;
 use crate::model::access::{AccessState, DeclaredKey, SecretState};
 use crate::platform::access::{
-    self, ClusterKey, FILE_NAME, Inputs, Issuer, LEDGER_NAME, Next, Published, Sources, Stored,
+    self, AccessInputs, ClusterKey, Issuer, Next, Published, Sources, Stored,
 };
 
 /// The declared keys, and the results of the last reads.
@@ -122,7 +121,13 @@ impl Observer {
         let own = secret
             .as_ref()
             .filter(|it| is_owned_by(it, &self.desired.uid));
-        let found = Stored::read(text(own, LEDGER_NAME), text(own, FILE_NAME));
+        let found = match own.map(records::access_files).transpose() {
+            Err(_) if self.access.stored.is_some() => {
+                tracing::warn!(name, "restoring a damaged Secret from memory");
+                None
+            }
+            found => found?,
+        };
         let seen = &mut self.access;
         if found != seen.stored {
             // Another operator may also have written the Secrets from which keys are recovered.
@@ -233,7 +238,7 @@ impl Observer {
             let rotated_at = names::annotation(&secret.metadata, names::ROTATED_AT);
             Some((key.name.clone(), Published::read(secret, rotated_at)?))
         });
-        let inputs = Inputs {
+        let inputs = AccessInputs {
             policy: &self.desired.access,
             keys: self.declared_keys(),
             sources: &self.access.sources,

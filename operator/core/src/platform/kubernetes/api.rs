@@ -124,8 +124,13 @@ impl Reader {
         let api =
             Api::<DeserializeGuard<KvCluster>>::namespaced(self.client.clone(), &self.namespace);
         let found = call(&self.metrics, "get", "KvCluster", name, api.get_opt(name)).await?;
-        // An object that this operator cannot parse counts as missing, as it does in the watches.
-        Ok(found.and_then(|guard| guard.0.ok()))
+        // An object that this operator cannot parse has not consented to the peering. The cause is
+        // only logged, because a status must not reveal the objects of another namespace.
+        let found = found.map(|guard| guard.0).transpose();
+        Ok(found.unwrap_or_else(|error| {
+            tracing::warn!(name, %error, "cannot parse the KvCluster of a peer");
+            None
+        }))
     }
 }
 
@@ -165,7 +170,7 @@ impl Debug for Writer {
 }
 
 /// The bounds that all managed kinds satisfy.
-pub trait Kind:
+pub trait ApiObject:
     Resource<DynamicType = (), Scope = NamespaceResourceScope>
     + k8s_openapi::Resource
     + Clone
@@ -178,7 +183,7 @@ pub trait Kind:
 {
 }
 
-impl<K> Kind for K where
+impl<K> ApiObject for K where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
         + k8s_openapi::Resource
         + Clone
@@ -216,7 +221,7 @@ impl Writer {
         self.common.clone_from(common);
     }
 
-    fn with_common_metadata<K: Kind>(&self, object: &K) -> K {
+    fn with_common_metadata<K: ApiObject>(&self, object: &K) -> K {
         let mut object = object.clone();
         metadata::update(object.meta_mut(), &self.common);
         object
@@ -234,7 +239,7 @@ impl Writer {
         Reader::new(self.client.clone(), &self.namespace, self.metrics.clone())
     }
 
-    fn api<K: Kind>(&self) -> Api<K> {
+    fn api<K: ApiObject>(&self) -> Api<K> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
@@ -258,7 +263,7 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed, or an object of this name belongs to someone else.
-    pub async fn apply<K: Kind>(
+    pub async fn apply<K: ApiObject>(
         &mut self,
         desired: &K,
         existing: Option<&K>,
@@ -270,7 +275,11 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed. The class is [`Class::Conflict`] if the object has changed.
-    pub async fn apply_unchanged<K: Kind>(&mut self, desired: &K, seen: &K) -> Result<bool, Error> {
+    pub async fn apply_unchanged<K: ApiObject>(
+        &mut self,
+        desired: &K,
+        seen: &K,
+    ) -> Result<bool, Error> {
         self.apply_at(desired, Some(seen), seen.resource_version(), false)
             .await
     }
@@ -280,12 +289,16 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed. The class is [`Class::Conflict`] if the object has changed.
-    pub async fn apply_confirmed<K: Kind>(&mut self, desired: &K, seen: &K) -> Result<bool, Error> {
+    pub async fn apply_confirmed<K: ApiObject>(
+        &mut self,
+        desired: &K,
+        seen: &K,
+    ) -> Result<bool, Error> {
         self.apply_at(desired, Some(seen), seen.resource_version(), true)
             .await
     }
 
-    async fn apply_at<K: Kind>(
+    async fn apply_at<K: ApiObject>(
         &mut self,
         desired: &K,
         existing: Option<&K>,
@@ -345,7 +358,7 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed or timed out.
-    pub async fn annotate<K: Kind>(
+    pub async fn annotate<K: ApiObject>(
         &self,
         name: &str,
         annotations: &[(&str, &str)],
@@ -362,7 +375,11 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed or timed out.
-    pub async fn patch_metadata<K: Kind>(&self, name: &str, patch: &Value) -> Result<(), Error> {
+    pub async fn patch_metadata<K: ApiObject>(
+        &self,
+        name: &str,
+        patch: &Value,
+    ) -> Result<(), Error> {
         let kind = <K as k8s_openapi::Resource>::KIND;
         let params = PatchParams {
             field_manager: Some(names::OPERATOR.to_owned()),
@@ -378,7 +395,7 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed or timed out.
-    pub async fn create<K: Kind>(&self, object: &K) -> Result<Option<K>, Error> {
+    pub async fn create<K: ApiObject>(&self, object: &K) -> Result<Option<K>, Error> {
         let kind = <K as k8s_openapi::Resource>::KIND;
         let name = object.name_any();
         let object = &self.with_common_metadata(object);
@@ -401,7 +418,7 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed. The class is [`Class::Conflict`] if the object has changed.
-    pub async fn replace<K: Kind>(&self, object: &K) -> Result<K, Error> {
+    pub async fn replace<K: ApiObject>(&self, object: &K) -> Result<K, Error> {
         let kind = <K as k8s_openapi::Resource>::KIND;
         let name = object.name_any();
         let object = &self.with_common_metadata(object);
@@ -418,7 +435,7 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed. The class is [`Class::Conflict`] if the object has changed.
-    pub async fn delete<K: Kind>(&mut self, seen: &K) -> Result<(), Error> {
+    pub async fn delete<K: ApiObject>(&mut self, seen: &K) -> Result<(), Error> {
         let kind = <K as k8s_openapi::Resource>::KIND;
         let name = seen.name_any();
         if seen.meta().deletion_timestamp.is_some() {
@@ -507,7 +524,7 @@ fn is_eviction_blocked(error: &kube::Error) -> bool {
 }
 
 /// Returns preconditions that match only this version of this object.
-fn preconditions<K: Kind>(seen: &K) -> Preconditions {
+fn preconditions<K: ApiObject>(seen: &K) -> Preconditions {
     if active(Mutant::ActsOnStaleCache) {
         return Preconditions::default();
     }

@@ -75,7 +75,7 @@ impl Observer {
         {
             return Ok(());
         }
-        let salt = identity.salt.as_deref().unwrap_or_default();
+        let salt = &identity.salt;
         let desired = match secrets(&self.reader, &policy.store()).await {
             Ok(secrets) => backup_config::build(policy, &secrets, salt).map_err(|e| e.to_string()),
             Err(error) if error.class() == Class::Rejected => Err(error.to_string()),

@@ -15,7 +15,7 @@ use kube::runtime::watcher::Event;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, ResourceExt};
 
-use super::api::Kind;
+use super::api::ApiObject;
 use super::watches::Synced;
 use super::{names, watches};
 
@@ -61,13 +61,13 @@ type Names = HashMap<(String, String), BTreeSet<String>>;
 
 /// The cached objects of one kind. Clones share the same cache.
 #[derive(Clone, Debug)]
-pub struct Cache<K: Kind> {
+pub struct Cache<K: ApiObject> {
     store: Store<K>,
     names: Arc<RwLock<Names>>,
     synced: Synced,
 }
 
-impl<K: Kind> Cache<K> {
+impl<K: ApiObject> Cache<K> {
     fn new(store: Store<K>) -> Self {
         Self {
             store,
@@ -195,7 +195,7 @@ impl<K: Kind> Cache<K> {
     }
 }
 
-fn key_of<K: Kind>(object: &K) -> Option<(String, String)> {
+fn key_of<K: ApiObject>(object: &K) -> Option<(String, String)> {
     let cluster = names::label(object.meta(), names::CLUSTER)?;
     Some((object.namespace()?, cluster.to_owned()))
 }

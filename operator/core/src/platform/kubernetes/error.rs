@@ -60,13 +60,17 @@ pub enum Error {
         /// The timeout.
         seconds: u64,
     },
-    /// A Secret that the operator wrote has invalid content.
-    #[error("Secret {name} is damaged ({what}): restore it from a backup")]
+    /// State that is stored in an object cannot be decoded.
+    #[error("{kind} {name} is damaged ({what}): {remedy}")]
     Damaged {
-        /// The name of the Secret.
+        /// The kind of the object.
+        kind: &'static str,
+        /// The name of the object.
         name: String,
         /// A description of the defect.
         what: String,
+        /// What the administrator should do.
+        remedy: &'static str,
     },
     /// A newer operator wrote the Secret.
     #[error(

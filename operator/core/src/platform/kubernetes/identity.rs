@@ -48,16 +48,15 @@ pub struct IdentitySecret {
     operator: Pair,
     /// The summary of the CAs for the planner.
     pub trust: Trust,
-    /// A random, constant salt that protects digests of secrets against guessing. Secrets from
-    /// earlier operators have none.
-    pub salt: Option<String>,
-    /// The namespace for which the identity was created. Secrets from earlier operators have none.
-    namespace: Option<String>,
+    /// A random, constant salt that protects digests of secrets against guessing.
+    pub salt: String,
+    /// The namespace for which the identity was created.
+    namespace: String,
 }
 
-/// The progress of a CA rotation. Secrets from releases without rotation lack it.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+/// The progress of a CA rotation.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Rotation {
     is_next_supplied: bool,
     is_issuing: bool,
@@ -165,7 +164,9 @@ impl IdentitySecret {
     pub fn read(secret: Secret) -> Result<Self, Error> {
         let name = secret.name_any();
         let damaged = |what: String| Error::Damaged {
+            kind: "Secret",
             name: name.clone(),
+            remedy: "restore it from a backup",
             what,
         };
         let text = |key: &str| {
@@ -200,16 +201,12 @@ impl IdentitySecret {
                 .is_some_and(|data| data.contains_key(key))
         };
         let next = has(NEXT_CA_CERT).then(|| pair(NEXT_CA_CERT, NEXT_CA_KEY));
-        let rotation = has(ROTATION).then(|| text(ROTATION)).transpose()?;
-        let rotation: Option<Rotation> = rotation
-            .map(|text| serde_json::from_str(&text))
-            .transpose()
-            .map_err(|error| damaged(format!("{ROTATION}: {error}")))?;
         let Rotation {
             is_next_supplied,
             is_issuing,
             rotated_for,
-        } = rotation.unwrap_or_default();
+        } = serde_json::from_str(&text(ROTATION)?)
+            .map_err(|error| damaged(format!("{ROTATION}: {error}")))?;
         let authorities = Authorities {
             current: pair(CA_CERT, CA_KEY)?,
             next: next.transpose()?,
@@ -218,8 +215,8 @@ impl IdentitySecret {
             rotated_for,
         };
         let operator = pair(OPERATOR_CERT, OPERATOR_KEY)?;
-        let salt = has(SALT).then(|| text(SALT)).transpose()?;
-        let namespace = has(NAMESPACE).then(|| text(NAMESPACE)).transpose()?;
+        let salt = text(SALT)?;
+        let namespace = text(NAMESPACE)?;
         let trust = authorities.trust(&operator);
         let trust = trust.map_err(|error| damaged(format!("{CA_CERT}: {error}")))?;
         let owner_uid = names::annotation(&secret.metadata, names::CLUSTER_UID);
@@ -390,7 +387,7 @@ impl IdentitySecret {
     #[must_use]
     pub fn copied_from_namespace(&self) -> Option<&str> {
         let own = self.secret.metadata.namespace.as_deref();
-        self.namespace.as_deref().filter(|it| Some(*it) != own)
+        Some(self.namespace.as_str()).filter(|it| Some(*it) != own)
     }
 
     /// Returns the Secret's UID, if the Secret was restored from a backup.
@@ -603,9 +600,7 @@ mod tests {
     #[test]
     fn stores_each_rotation_step() {
         let desired = desired("uid-1");
-        let mut secret = make(&desired, "c-1", None).expect("created");
-        // Simulate a Secret from a release without rotation.
-        secret.data.get_or_insert_default().remove(ROTATION);
+        let secret = make(&desired, "c-1", None).expect("created");
         let mut stored = IdentitySecret::read(secret).expect("read");
         let first = stored.trust.clone();
         assert_eq!(first.operator_issuer, first.current.fingerprint);
@@ -679,5 +674,22 @@ mod tests {
             error.to_string().contains("cluster.json is missing"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn no_entry_is_replaced_with_a_default() {
+        for (key, planted) in [
+            (ROTATION, Some("{}")),
+            (ROTATION, None),
+            (SALT, None),
+            (NAMESPACE, None),
+        ] {
+            let mut secret = make(&desired("uid-1"), "c-1", None).expect("created");
+            let data = secret.data.get_or_insert_default();
+            data.remove(key);
+            data.extend(planted.map(|text| (key.to_owned(), ByteString(text.into()))));
+            let error = IdentitySecret::read(secret).expect_err("damaged");
+            assert!(error.to_string().contains(key), "{error}");
+        }
     }
 }

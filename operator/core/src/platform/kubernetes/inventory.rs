@@ -84,6 +84,7 @@ impl Observer {
     }
 
     /// Returns the settings that are recorded on a node's pod.
+    /// `check_records` reports invalid ones.
     fn started_with(&self, node: &NodeObject) -> Option<RestartSettings> {
         let pod = self.cached(&self.caches.pods, &names::pod(&node.name))?;
         serde_json::from_str(names::annotation(&pod.metadata, names::STARTED_WITH)?).ok()
@@ -360,7 +361,7 @@ pub(super) fn id_of(meta: &ObjectMeta) -> Option<u64> {
     names::label(meta, names::NODE_ID)?.parse().ok()
 }
 
-fn member_of(meta: &ObjectMeta, prefix: &str) -> Option<NodeRef> {
+pub(super) fn member_of(meta: &ObjectMeta, prefix: &str) -> Option<NodeRef> {
     let label = |name| names::label(meta, name).map(str::to_owned);
     Some(NodeRef {
         id: id_of(meta)?,

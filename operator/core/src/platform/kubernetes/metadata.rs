@@ -10,7 +10,7 @@ use kv_crd::CommonMetadata;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::names;
+use super::{names, records};
 
 type Entries = Option<BTreeMap<String, String>>;
 
@@ -27,17 +27,24 @@ const IGNORED: [&str; 6] = [
 
 /// The value of the annotation [`names::COMMON_KEYS`].
 #[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-struct Keys {
+pub(super) struct Keys {
     labels: BTreeSet<String>,
     annotations: BTreeSet<String>,
 }
 
-/// Adds, changes and removes the common entries of `meta`.
+/// Adds, changes and removes the common entries of `meta`. If their record cannot be decoded, it
+/// changes nothing, so that a label never blocks the lease or a backup.
 pub fn update(meta: &mut ObjectMeta, common: &CommonMetadata) {
-    let recorded = { meta.annotations.as_mut() }.and_then(|all| all.remove(names::COMMON_KEYS));
-    let recorded = recorded.and_then(|json| serde_json::from_str(&json).ok());
-    let before: Keys = recorded.unwrap_or_default();
+    let before: Keys = match records::annotation("object", meta, names::COMMON_KEYS) {
+        Ok(recorded) => recorded.unwrap_or_default(),
+        Err(error) => {
+            tracing::warn!(%error, "cannot update the common metadata");
+            return;
+        }
+    };
+    if let Some(annotations) = &mut meta.annotations {
+        annotations.remove(names::COMMON_KEYS);
+    }
     let keys = Keys {
         labels: replace(&mut meta.labels, &before.labels, &common.labels),
         annotations: replace(
@@ -137,5 +144,12 @@ mod tests {
             "resourceVersion": "7",
         }});
         assert_eq!(last, Some(expected));
+    }
+
+    #[test]
+    fn does_not_replace_a_damaged_record() {
+        let planted = json!({"annotations": {names::COMMON_KEYS: "{"}});
+        let meta: ObjectMeta = serde_json::from_value(planted).expect("metadata");
+        assert_eq!(patch(&meta, &common(&json!({"team": "a"})), None), None);
     }
 }

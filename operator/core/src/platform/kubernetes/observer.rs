@@ -12,7 +12,7 @@ use kv_proto::client::ClientTls;
 use kv_ring::NodeId;
 use tokio::time::Instant;
 
-use super::api::{Kind, Reader};
+use super::api::{ApiObject, Reader};
 use super::desired::Desired;
 use super::failed_create::FailedCreate;
 use super::identity::IdentitySecret;
@@ -121,6 +121,7 @@ impl Observer {
             self.read_identity().await?;
         }
         if self.own().is_ok() {
+            self.check_records()?;
             self.read_volumes().await?;
         }
         if self.stored_identity().is_none() || self.own().is_ok() {
@@ -233,12 +234,12 @@ impl Observer {
         self.own().ok().map(IdentitySecret::operator)
     }
 
-    pub(super) fn cached<K: Kind>(&self, cache: &Cache<K>, name: &str) -> Option<Arc<K>> {
+    pub(super) fn cached<K: ApiObject>(&self, cache: &Cache<K>, name: &str) -> Option<Arc<K>> {
         cache.get(&self.desired.namespace, name)
     }
 
     /// Returns the cluster's cached objects of one kind.
-    pub(super) fn all<K: Kind>(&self, cache: &Cache<K>) -> Vec<Arc<K>> {
+    pub(super) fn all<K: ApiObject>(&self, cache: &Cache<K>) -> Vec<Arc<K>> {
         cache.of_cluster(&self.desired.namespace, &self.desired.name)
     }
 

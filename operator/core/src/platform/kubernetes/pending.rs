@@ -51,14 +51,9 @@ impl Observer {
     }
 }
 
-/// Returns the image that the operator chose for a pod. A pod from an earlier operator lacks the
-/// annotation, and shows only the image after admission.
+/// Returns the image that the operator chose for a pod. Admission may rewrite the container's.
 fn image(pod: &Pod) -> Option<&str> {
-    names::annotation(&pod.metadata, names::IMAGE).or_else(|| {
-        let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-        let node = { containers }.find(|container| container.name == names::CONTAINER)?;
-        node.image.as_deref()
-    })
+    names::annotation(&pod.metadata, names::IMAGE)
 }
 
 /// Compares a pod with the desired template digest and image.
@@ -85,8 +80,6 @@ mod tests {
             (json!({names::TEMPLATE: "now"}), "new", None),
             (json!({names::TEMPLATE: "now"}), "mirror/new", None),
             (json!({names::TEMPLATE: "then"}), "old", Some(Stale::Image)),
-            (json!({}), "old", Some(Stale::Image)),
-            (json!({}), "new", Some(Stale::Template)),
             (annotated, "mirror/new", Some(Stale::Template)),
         ] {
             let containers =

@@ -18,7 +18,7 @@ use super::nodes::{endpoints, node_status};
 use super::progress;
 use super::progressing::progressing;
 use super::ready::{ready, with_pod_readiness, with_service};
-use super::regions::Report;
+use super::regions::RegionsReport;
 use super::restart_pending::restart_pending;
 use super::summary::summary;
 use super::suspension;
@@ -53,8 +53,8 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         serving: count(NodeState::Up) + count(NodeState::Joining) + count(NodeState::Draining),
         nodes: &all,
     };
-    let regions = Report::of(inputs, &before);
-    let mut updates = match &plan.get().hibernation {
+    let regions = RegionsReport::of(inputs, &before);
+    let mut updates = match &plan.nodes().hibernation {
         Some(hibernation) => suspension::hibernation(inputs, hibernation),
         None => updates(inputs, &facts, regions.as_ref(), &before.conditions),
     };
@@ -96,9 +96,9 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         zones: i32::try_from(zones).unwrap_or(i32::MAX),
         // It depends on measurements over time, which the controller keeps.
         recommended_nodes: before.recommended_nodes,
-        plan: suspension::plan(inputs).or_else(|| progress::plan(plan.get(), applied, view)),
+        plan: suspension::plan(inputs).or_else(|| progress::plan(plan.nodes(), applied, view)),
         index_builds: progress::index_builds(view, &before.index_builds),
-        upgrade: progress::upgrade(plan.get().newer_version, before.upgrade.as_ref(), *now),
+        upgrade: progress::upgrade(plan.nodes().newer_version, before.upgrade.as_ref(), *now),
         endpoints,
         regions: regions.map(|report| report.peers).unwrap_or_default(),
         conditions,
@@ -111,7 +111,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
 fn replication_factor(inputs: &Inputs<'_>, before: &KvClusterStatus) -> Option<u32> {
     let inventory = inputs.observed.inventory();
     let is_formed = inventory.identity.as_ref().is_some_and(|it| it.is_formed);
-    if !is_formed && inputs.plan.get().blocked.is_none() {
+    if !is_formed && inputs.plan.nodes().blocked.is_none() {
         return Some(0);
     }
     let known = inputs.observed.view().cluster.as_ref();
@@ -180,7 +180,7 @@ fn with_condition(object: &KvCluster, update: ConditionUpdate, now: Timestamp) -
 fn updates(
     inputs: &Inputs<'_>,
     facts: &Facts<'_>,
-    regions: Option<&Report>,
+    regions: Option<&RegionsReport>,
     before: &[Condition],
 ) -> Vec<ConditionUpdate> {
     let ready = ready(inputs, facts, before);
@@ -188,7 +188,7 @@ fn updates(
     let ready = with_service(inputs, with_pod_readiness(inputs, ready, before));
     let degraded = degraded(inputs, facts, before);
     // A problem of this cluster matters more than one of a peer.
-    let of_peers = regions.and_then(Report::degraded);
+    let of_peers = regions.and_then(RegionsReport::degraded);
     let mut degraded = of_peers.filter(|_| !degraded.holds).unwrap_or(degraded);
     let known = inputs.observed.view().cluster.as_ref();
     let integrity = integrity(known, before, &mut degraded);

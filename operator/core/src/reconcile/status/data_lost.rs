@@ -10,7 +10,7 @@ use crate::plan::Blocked;
 
 pub fn data_lost(inputs: &Inputs<'_>) -> ConditionUpdate {
     let type_ = ConditionType::DataLost;
-    if let Some(Blocked::DataLost { cluster_id }) = &inputs.plan.get().blocked {
+    if let Some(Blocked::DataLost { cluster_id }) = &inputs.plan.nodes().blocked {
         return ConditionUpdate::yes(
             type_,
             Reason::AllVolumesEmpty,
@@ -37,7 +37,7 @@ fn is_gone(inputs: &Inputs<'_>, id: NodeId) -> bool {
     let object = inventory.nodes.get(&id);
     !inputs.observed.view().nodes.contains_key(&id)
         && (object.map_or(has_started, is_unusable)
-            || inputs.plan.get().identity_lost.contains(&id))
+            || inputs.plan.nodes().identity_lost.contains(&id))
 }
 
 fn lost_metadata(inputs: &Inputs<'_>) -> Option<String> {

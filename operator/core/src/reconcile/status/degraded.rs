@@ -6,13 +6,14 @@ use std::time::Duration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kv_crd::condition::{ConditionType, ConditionUpdate, Reason};
 use kv_crd::{NodeState, NodeStatus};
+use kv_proto::admin::MembershipState;
 use kv_ring::NodeId;
 
 use super::inputs::{Facts, Inputs, keep, name_of, names_of};
 use super::progress;
 use crate::model::CopyState;
 use crate::model::{NodeObject, NodeView, ServiceProblem, volume};
-use crate::plan::Blocked;
+use crate::plan::{Blocked, tokens};
 use crate::reconcile::apply::DryRun;
 
 /// How long a process may run without responding before it is reported.
@@ -31,7 +32,7 @@ fn with_only_copies(fault: ConditionUpdate, inputs: &Inputs<'_>) -> ConditionUpd
     let Some(member) = members.find(|member| {
         member.overdue
             && !member.only_copies_table.is_empty()
-            && !inputs.plan.get().lost.contains(&NodeId(member.id))
+            && !inputs.plan.nodes().lost.contains(&NodeId(member.id))
     }) else {
         return fault;
     };
@@ -82,7 +83,7 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
         ..
     } = inputs;
     let nodes = &observed.inventory().nodes;
-    if plan.get().blocked == Some(Blocked::IdentityMissing) {
+    if plan.nodes().blocked == Some(Blocked::IdentityMissing) {
         let message = format!(
             "the nodes have data, but the cluster's identity is missing, so no nodes are started. \
              Restore the Secret {}-identity (locally, the file cluster.json) from a backup",
@@ -90,7 +91,7 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
         );
         return ConditionUpdate::yes(Degraded, Reason::IdentityMissing, message);
     }
-    if let Some(Blocked::Orphaned { cluster_id }) = &plan.get().blocked {
+    if let Some(Blocked::Orphaned { cluster_id }) = &plan.nodes().blocked {
         if let Some(copy) = &observed.inventory().copy {
             let message = describe_copy(copy, cluster_id);
             return ConditionUpdate::yes(Degraded, Reason::CopiedVolumes, message);
@@ -102,11 +103,11 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
         );
         return ConditionUpdate::yes(Degraded, Reason::OrphanedVolumes, message);
     }
-    if !plan.get().identity_lost.is_empty() {
+    if !plan.nodes().identity_lost.is_empty() {
         let message = format!(
             "the disk of {} is empty but should hold data. The node is not started, because it has \
              lost its Raft state. Restore the disk, or run the `replace` command",
-            names_of(nodes, &plan.get().identity_lost)
+            names_of(nodes, &plan.nodes().identity_lost)
         );
         return ConditionUpdate::yes(Degraded, Reason::IdentityLost, message);
     }
@@ -129,11 +130,14 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
             return ConditionUpdate::yes(Degraded, reason, messages.join("; "));
         }
     }
-    if let Some(update) = incompatible(inputs).or_else(|| down_in_dry_run(inputs, facts, before)) {
+    if let Some(update) = incompatible(inputs)
+        .or_else(|| unknown_state(inputs))
+        .or_else(|| down_in_dry_run(inputs, facts, before))
+    {
         return update;
     }
     let replica_problem =
-        progress::replica_problem(plan.get(), observed.view(), |id| name_of(nodes, id));
+        progress::replica_problem(plan.nodes(), observed.view(), |id| name_of(nodes, id));
     let full = full(inputs);
     // A full disk accepts no replicas, so it is reported as the cause of under-replication.
     // So is an unhealthy node.
@@ -152,7 +156,7 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     if let Some(update) = others.or(full).or_else(|| broken_links(inputs)) {
         return update;
     }
-    if let Some(why) = &plan.get().ca_rejected {
+    if let Some(why) = &plan.nodes().ca_rejected {
         let message = format!(
             "{why}; the previous CA stays in use until you fix the Secret in spec.tls.secretName"
         );
@@ -177,6 +181,18 @@ fn is_only_restarting(inputs: &Inputs<'_>, facts: &Facts<'_>) -> bool {
             matches!(node.state, NodeState::Up | NodeState::Draining) || !inputs.holds_data(node.id)
         })
     })
+}
+
+/// Reports a node whose state in the metadata is unknown to this operator.
+fn unknown_state(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
+    let mut members = inputs.observed.view().cluster.as_ref()?.nodes.iter();
+    let member = members.find(|member| member.state() == MembershipState::Unspecified)?;
+    let message = tokens::Error::UnknownState(NodeId(member.id)).to_string();
+    Some(ConditionUpdate::yes(
+        ConditionType::Degraded,
+        Reason::NodesIncompatible,
+        message,
+    ))
 }
 
 /// Reports nodes that do not implement the calls with which the operator observes them.

@@ -72,7 +72,7 @@ fn weakest(known: &GetClusterResponse, domain: fn(&Member) -> &str) -> Option<(S
 
 #[cfg(test)]
 mod tests {
-    use kv_proto::admin::Node;
+    use kv_proto::admin::{MembershipState, Node};
     use kv_ring::Token;
 
     use super::*;
@@ -84,7 +84,7 @@ mod tests {
             zone: "default".into(),
             host: (*host).into(),
             weight: 1,
-            state: "Up".into(),
+            state: MembershipState::Up.into(),
             tokens: vec![Token::of(&id.to_be_bytes()).to_string()],
             ..Node::default()
         };

@@ -6,13 +6,13 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kv_crd::condition::{self, ConditionType, ConditionUpdate, Reason};
 use kv_crd::{KvCluster, NodeStatus};
-use kv_proto::admin::Node;
+use kv_proto::admin::{MembershipState, Node};
 use kv_ring::NodeId;
 
 use crate::model::{Cluster, NodeObject};
 use crate::reconcile::apply::Applied;
 use crate::reconcile::observe::Observed;
-use crate::reconcile::plan::Plan;
+use crate::reconcile::plan::Planned;
 
 /// A newer spec that the local platform rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub struct Inputs<'a> {
     /// The result of the observe stage.
     pub observed: &'a Observed,
     /// The result of the plan stage.
-    pub plan: &'a Plan,
+    pub plan: &'a Planned,
     /// The result of the apply stage.
     pub applied: &'a Applied,
     /// A newer spec that was rejected.
@@ -52,7 +52,8 @@ impl Inputs<'_> {
     /// Whether a node was removed, or was marked failed and no partition needs it for a quorum.
     pub(super) fn is_gone(&self, id: u64) -> bool {
         let is_gone = |member: &Node| {
-            member.state == "Removed" || (member.failed && !member.failed_but_needed)
+            member.state() == MembershipState::Removed
+                || (member.failed && !member.failed_but_needed)
         };
         self.member(id).is_some_and(is_gone)
     }
@@ -75,7 +76,7 @@ impl Inputs<'_> {
         match (&self.observed.view().cluster, self.member(id)) {
             (Some(_), Some(member)) => {
                 (!member.tokens.is_empty() || member.replicas > 0)
-                    && member.state != "Removed"
+                    && member.state() != MembershipState::Removed
                     && !member.failed
             }
             (Some(_), None) => false,

@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kv_crd::condition::{ConditionType, ConditionUpdate, Reason};
-use kv_proto::admin::GetClusterResponse;
+use kv_proto::admin::{GetClusterResponse, MembershipState};
 
 use super::backup::time;
 use super::inputs::keep;
@@ -33,7 +33,10 @@ pub fn integrity(
 }
 
 fn problem(known: &GetClusterResponse) -> Option<(Reason, String)> {
-    let nodes = known.nodes.iter().filter(|node| node.state != "Removed");
+    let nodes = known
+        .nodes
+        .iter()
+        .filter(|node| node.state() != MembershipState::Removed);
     let damaged: Vec<_> = nodes.filter(|node| node.damaged_ms > 0).collect();
     let mut parts = Vec::new();
     if !known.inconsistencies.is_empty() {

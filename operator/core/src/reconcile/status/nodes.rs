@@ -1,7 +1,7 @@
 //! The entries of `status.nodes` and their endpoints.
 
 use kv_crd::{Endpoint, KvClusterStatus, NodeState, NodeStatus};
-use kv_proto::admin::Node;
+use kv_proto::admin::{MembershipState, Node};
 use kv_ring::NodeId;
 
 use crate::model::access::scheme;
@@ -88,8 +88,11 @@ fn state(node: &NodeObject, response: Option<&NodeView>, before: Option<&NodeSta
 /// Refines a node's state with its membership state in the metadata.
 fn in_the_cluster(state: NodeState, member: Option<&Node>) -> NodeState {
     match member {
-        Some(member) if member.state == "Removed" => NodeState::Removed,
-        Some(member) if state == NodeState::Up && member.state == "Draining" => NodeState::Draining,
+        Some(member) if member.state() == MembershipState::Removed => NodeState::Removed,
+        Some(member) if member.state() == MembershipState::Unspecified => NodeState::Unknown,
+        Some(member) if state == NodeState::Up && member.state() == MembershipState::Draining => {
+            NodeState::Draining
+        }
         Some(member) if state == NodeState::Up && member.tokens.is_empty() => NodeState::Joining,
         _ => state,
     }

@@ -6,7 +6,7 @@ use kv_crd::condition::{ConditionType, ConditionUpdate, MESSAGE_CHARS_MAX, Reaso
 use kv_crd::{IndexBuildStatus, PlanStatus, UpgradeStatus};
 use kv_ring::NodeId;
 
-use crate::model::ClusterView;
+use crate::model::{Action, ClusterView};
 use crate::plan::{Activity, Plan, Step};
 use crate::plural::plural;
 use crate::reconcile::apply::Applied;
@@ -97,7 +97,12 @@ fn soak_end(plan: &Plan) -> Option<Timestamp> {
 
 /// Describes a change that involves no joining or leaving nodes and no replica moves.
 fn describe_activity(plan: &Plan) -> &'static str {
-    let adds_node = |step: &Step| matches!(step, Step::Reserve { .. } | Step::Prepare { .. });
+    let adds_node = |step: &Step| {
+        matches!(
+            step,
+            Step::Reserve { .. } | Step::Platform(Action::Prepare { .. })
+        )
+    };
     match plan.activity {
         Some(Activity::Replacing) => "replacing nodes",
         Some(Activity::Scaling) if plan.steps.iter().any(adds_node) => "creating new nodes",

@@ -26,7 +26,7 @@ pub fn progressing(
         // Only the operator that watches the file knows whether the spec has been corrected.
         return kept;
     }
-    if inputs.plan.get().blocked.is_some() {
+    if inputs.plan.nodes().blocked.is_some() {
         return ConditionUpdate::no(
             Progressing,
             Reason::Blocked,
@@ -34,7 +34,7 @@ pub fn progressing(
         );
     }
     if inputs.cluster.is_paused {
-        let plan = inputs.plan.get();
+        let plan = inputs.plan.nodes();
         let message = match plan.activity {
             Some(_) => {
                 let step = progress::step(plan, inputs.observed.view());
@@ -56,7 +56,7 @@ pub fn progressing(
         before.observed_generation == Some(generation)
             && before.reason == Reason::UpToDate.to_string()
     });
-    if let Some(activity) = inputs.plan.get().activity {
+    if let Some(activity) = inputs.plan.nodes().activity {
         return active(inputs, activity);
     }
     let is_created = condition::find(before, Progressing)
@@ -73,7 +73,7 @@ pub fn progressing(
 
 /// Describes the change in progress, or the reason why it is waiting.
 fn active(inputs: &Inputs<'_>, activity: Activity) -> ConditionUpdate {
-    let plan = inputs.plan.get();
+    let plan = inputs.plan.nodes();
     let waiting = plan.waiting.iter().chain(inputs.applied.waiting());
     let waiting: Vec<&str> = waiting.map(String::as_str).collect();
     if activity == Activity::OutsideWindow {

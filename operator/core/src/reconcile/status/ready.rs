@@ -7,7 +7,7 @@ use std::time::Duration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kv_crd::condition::{self, ConditionType, ConditionUpdate, Reason};
 use kv_crd::{NodeState, NodeStatus};
-use kv_proto::admin::Node;
+use kv_proto::admin::{MembershipState, Node};
 use kv_ring::NodeId;
 
 use super::inputs::{Facts, Inputs, keep, names_of};
@@ -26,7 +26,7 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Co
     let was_ready = condition::holds(before, Ready);
     let leaderless = leaderless(inputs, facts, was_ready);
     let joined = view.nodes.values().any(|node| node.identity.joined);
-    if inputs.plan.get().blocked.is_some() {
+    if inputs.plan.nodes().blocked.is_some() {
         return ConditionUpdate::no(
             Ready,
             Reason::Blocked,
@@ -65,7 +65,7 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Co
     if lacks_nodes && !(may_lack_nodes && keeps_quorum(inputs, facts)) {
         return ConditionUpdate::no(Ready, Reason::NodesNotUp, up);
     }
-    let missed = &inputs.plan.get().missed;
+    let missed = &inputs.plan.nodes().missed;
     if !missed.is_empty() {
         let message = format!(
             "partitions have no quorum without {}, which was marked failed; see the Degraded \
@@ -122,7 +122,8 @@ fn keeps_quorum(inputs: &Inputs<'_>, facts: &Facts<'_>) -> bool {
         node.is_some_and(|node| is_serving(node.state))
     };
     let holders = known.nodes.iter().filter(|member| {
-        member.state != "Removed" && (member.replicas > 0 || inputs.holds_data(member.id))
+        member.state() != MembershipState::Removed
+            && (member.replicas > 0 || inputs.holds_data(member.id))
     });
     let down: Vec<&Node> = holders.clone().filter(|member| !serves(member)).collect();
     let zones: BTreeSet<&String> = holders.map(|member| &member.zone).collect();
@@ -178,7 +179,7 @@ pub fn with_pod_readiness(
     // Other members do not count: their pods may be on a Kubernetes node that no longer exists.
     let known = inputs.observed.view().cluster.iter();
     let members = known.flat_map(|known| &known.nodes);
-    let up = members.filter(|member| member.state == "Up");
+    let up = members.filter(|member| member.state() == MembershipState::Up);
     let is_ready = |member: &&Node| resources.ready_pods.contains(&NodeId(member.id));
     let (ready_pods, pods) = (up.clone().filter(is_ready).count(), up.count());
     if ready_pods == pods {

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_crd::condition::{self, ConditionType, ConditionUpdate, MESSAGE_CHARS_MAX, Reason};
-use kv_crd::{KvClusterStatus, PeerStatus};
+use kv_crd::{KvClusterStatus, PeerState, PeerStatus};
 use kv_proto::admin::RegionStatus;
 
 use super::inputs::{Inputs, keep};
 use super::progress::two_digits;
+use crate::model::regions::peer_state;
 use crate::plan::regions::{PeerProblem, other_name};
 
 /// The reasons of a condition that does not hold, most serious first.
@@ -21,12 +22,12 @@ const PROBLEMS: [Reason; 5] = [
 ];
 
 /// The part of a status that describes the peers.
-pub(super) struct Report {
+pub(super) struct RegionsReport {
     pub peers: Vec<PeerStatus>,
     pub ready: ConditionUpdate,
 }
 
-impl Report {
+impl RegionsReport {
     /// Returns the report, or `None` if the spec has no regions.
     pub(super) fn of(inputs: &Inputs<'_>, before: &KvClusterStatus) -> Option<Self> {
         let regions = inputs.cluster.regions.as_ref()?;
@@ -41,7 +42,7 @@ impl Report {
         let (peers, reasons): (Vec<_>, Vec<_>) = { names.into_iter() }
             .map(|name| {
                 let reported = known.peers.iter().find(|peer| peer.name == *name);
-                peer_status(name, reported, inputs.plan.get().peer_problems.get(name))
+                peer_status(name, reported, inputs.plan.nodes().peer_problems.get(name))
             })
             .unzip();
         let worst = PROBLEMS
@@ -82,7 +83,7 @@ impl Report {
         let unknown = |(name, tables): (&String, u64)| PeerStatus {
             name: name.clone(),
             tables,
-            state: "Unknown".to_owned(),
+            state: PeerState::Unknown,
             ..PeerStatus::default()
         };
         Self {
@@ -98,7 +99,7 @@ impl Report {
     /// Returns the `Degraded` condition for a peer that needs attention. A peer that is down counts
     /// only if it has replicas, so that regions can be created in any order.
     pub(super) fn degraded(&self) -> Option<ConditionUpdate> {
-        let misses_writes = |peer: &PeerStatus| peer.tables > 0 && is_down(&peer.state);
+        let misses_writes = |peer: &PeerStatus| peer.tables > 0 && is_down(peer.state);
         let is_degraded = match self.ready.reason {
             Reason::RegionRolledBack | Reason::RegionMisconfigured | Reason::RegionInUse => true,
             Reason::RegionUnreachable => self.peers.iter().any(misses_writes),
@@ -109,8 +110,11 @@ impl Report {
     }
 }
 
-fn is_down(state: &str) -> bool {
-    matches!(state, "Down" | "Suspended" | "Diverged")
+fn is_down(state: PeerState) -> bool {
+    matches!(
+        state,
+        PeerState::Down | PeerState::Suspended | PeerState::Diverged
+    )
 }
 
 /// Returns the status of a peer, and the reason why it is not ready.
@@ -121,15 +125,17 @@ fn peer_status(
 ) -> (PeerStatus, Option<Reason>) {
     let absent = RegionStatus::default();
     let state = match (reported, problem) {
-        (Some(reported), _) => reported.state.as_str(),
-        (None, Some(_)) => "Unconfigured",
-        (None, None) => "Connecting",
+        (Some(reported), _) => peer_state(reported),
+        (None, Some(_)) => PeerState::Unconfigured,
+        (None, None) => PeerState::Connecting,
     };
     let reported = reported.unwrap_or(&absent);
     let (reason, message) = match problem {
         Some(problem) => (Some(problem.reason), Some(problem.message.clone())),
-        None if state == "Up" => (None, None),
-        None if state == "Diverged" => (Some(Reason::RegionRolledBack), Some(outage(reported))),
+        None if state == PeerState::Up => (None, None),
+        None if state == PeerState::Diverged => {
+            (Some(Reason::RegionRolledBack), Some(outage(reported)))
+        }
         None if is_down(state) => (Some(Reason::RegionUnreachable), Some(outage(reported))),
         None => (
             Some(Reason::RegionConnecting),
@@ -138,7 +144,7 @@ fn peer_status(
     };
     let status = PeerStatus {
         name: name.to_owned(),
-        state: state.to_owned(),
+        state,
         tables: reported.table_count,
         lag_seconds: two_digits(reported.lag_ms / 1_000),
         silent_seconds: is_down(state).then(|| two_digits(reported.silent_ms / 1_000)),
@@ -149,8 +155,10 @@ fn peer_status(
 
 /// Describes why a peer is down. The errors of the nodes already include the next step.
 fn outage(peer: &RegionStatus) -> String {
-    let message = match (peer.error.as_str(), peer.state.as_str()) {
-        ("", "Suspended") => "replication is suspended; check the disk space in both regions",
+    let message = match (peer.error.as_str(), peer_state(peer)) {
+        ("", PeerState::Suspended) => {
+            "replication is suspended; check the disk space in both regions"
+        }
         ("", _) => "it does not respond; check its cluster and the network",
         (error, _) => error,
     };
@@ -161,4 +169,20 @@ fn list(peers: &[PeerStatus]) -> String {
     let line =
         |peer: &PeerStatus| Some(format!("region {}: {}", peer.name, peer.message.as_ref()?));
     peers.iter().filter_map(line).collect::<Vec<_>>().join(". ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_in_an_unknown_state_is_not_ready() {
+        let reported = RegionStatus {
+            state: 99,
+            ..RegionStatus::default()
+        };
+        let (status, reason) = peer_status("west", Some(&reported), None);
+        assert_eq!(status.state, PeerState::Unknown);
+        assert!(reason.is_some());
+    }
 }

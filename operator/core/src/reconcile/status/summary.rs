@@ -31,7 +31,7 @@ pub fn summary(
         let stalled = ConditionUpdate::yes(ConditionType::Stalled, Reason::StepFailed, message);
         return Some(stalled);
     }
-    let activity = inputs.plan.get().activity;
+    let activity = inputs.plan.nodes().activity;
     if matches!(
         activity,
         Some(Replacing | Scaling | Restarting | Configuring)

@@ -16,7 +16,7 @@ pub fn paused(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
 
 /// Returns `status.plan`, if the cluster is paused or hibernates.
 pub fn plan(inputs: &Inputs<'_>) -> Option<PlanStatus> {
-    let step = match &inputs.plan.get().hibernation {
+    let step = match &inputs.plan.nodes().hibernation {
         _ if inputs.cluster.is_paused => "paused",
         Some(Hibernation::Stopping(_)) => "stopping all nodes",
         Some(Hibernation::Stopped) => "hibernated",

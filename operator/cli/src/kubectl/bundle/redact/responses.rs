@@ -10,7 +10,7 @@ use super::{Names, REDACTED};
 static PLAIN: Names = Names::new(
     "access_revision account ca_fingerprint ca_fingerprints cache certificate_fingerprint
      certificate_issuer cluster_id config_revision dynamo_address endpoints host index kv_address
-     leader_zones name only_copies_table parent peer_address state status step table timeline
+     leader_zones name only_copies_table parent peer_address table timeline
      trusted_ca_fingerprints unavailable unused_key_examples version zone",
 );
 

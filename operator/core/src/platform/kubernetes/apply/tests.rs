@@ -365,14 +365,10 @@ async fn detects_another_image_despite_admission_rewrites() {
     let mut node = set.spec.template.spec.clone().expect("a pod");
     node.containers[0].image = Some("mirror/ringkv/kv-node:1".into());
     pod.spec = Some(node);
-    let mut unannotated = pod.clone();
-    unannotated.annotations_mut().remove(names::IMAGE);
     for (pod, image, drain_seconds, expected) in [
         (&pod, "ringkv/kv-node:1", 10, vec![]),
         (&pod, "ringkv/kv-node:1", 20, vec![]),
         (&pod, "ringkv/kv-node:0", 10, vec![NodeId(1)]),
-        (&unannotated, "ringkv/kv-node:1", 10, vec![]),
-        (&unannotated, "ringkv/kv-node:0", 10, vec![NodeId(1)]),
     ] {
         platform.observer.caches.pods = Cache::of([pod.clone()]);
         platform.observer.desired.image = image.into();
@@ -615,5 +611,18 @@ async fn a_secret_of_a_pod_extension_is_checked_before_a_start_but_not_a_stop() 
         let set = sent.find(|sent| sent.method == "PATCH" && sent.uri.contains("/statefulsets/"));
         let set = set.expect("scaled down").body.to_string();
         assert!(!set.contains("\"other\""), "{set}");
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_annotation_of_a_pod_fails_the_observation() {
+    for key in [names::STARTED_WITH, names::COMMON_KEYS] {
+        let (mut platform, _) = running(1).await;
+        let set = set_of(&platform, 1, "r1");
+        let mut pod = pod_of(&set, &serde_json::json!({"running": {}}));
+        pod.annotations_mut().insert(key.into(), "{".into());
+        platform.observer.caches.pods = Cache::of([pod]);
+        let error = platform.observe().await.expect_err("damaged");
+        assert!(error.to_string().contains(key), "{error}");
     }
 }
