@@ -197,7 +197,7 @@ def run_in_namespace(namespace, action):
 
 
 def test_leader_failover_does_not_interrupt_other_partitions(cluster, seed, log_result):
-    """The bounds are generous because test machines are busy. Benchmarks check the 3 s target."""
+    """The bounds are generous because test machines are busy."""
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)

@@ -31,7 +31,7 @@ def test_starts_quickly_on_empty_directory(tmp_path, log_result):
         node.client().list_tables()
         assert node.stop() == 0
     log_result(f"kv-node dev on an empty directory: {statistics.median(seconds) * 1000:.0f} ms to the first request (median of {len(seconds)})")
-    # The bound is generous because test machines are busy. Benchmarks check the 300 ms target.
+    # The bound is generous because test machines are busy.
     assert min(seconds) < 1
 
 

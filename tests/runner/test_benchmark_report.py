@@ -38,14 +38,14 @@ def test_make_bench_runs_the_benchmarks_of_the_page():
 def test_the_script_and_the_driver_know_the_same_benchmarks():
     lists = re.findall(r"^(?:reported|operations)=\((.*?)\)$", (ROOT / "scripts/bench").read_text(), re.M | re.S)
     driver = (ROOT / "tests/bench/src/main.rs").read_text()
-    parts = [part.lower() for part in re.findall(r"setup\.wants\(Part::(\w+)\)", driver)]
+    parts = [part.lower() for part in re.findall(r"Part::(\w+) =>", driver)]
     assert sorted(" ".join(lists).split()) == sorted(parts)
 
 
 def test_the_page_shows_measurements_without_a_target():
     results = {"cache": result("one", [["hits", [["Rate", 1.0]]]])}
     assert "| hits | 1 |" in page.page(results) and "## Other benchmarks" not in page.page(results)
-    results["kill"] = result("one", [["pause", [["Rate", 2.0]]]])
+    results["recovery"] = result("one", [["pause", [["Rate", 2.0]]]])
     assert "| pause | 2 |" in page.page(results).partition("## Other benchmarks")[2]
 
 
@@ -53,7 +53,7 @@ def test_separate_runs_combine_into_one_page():
     rows = [["ours", [["Rate", 1234.5], ["Time", 1.234]]], ["etcd", [["Rate", 2000.0]]]]
     results = {
         "cluster": result("one", rows, [["Faster", "0.62", False]]),
-        "kill": result("two", rows[:1], [["Recovers", "1 s", True]]),
+        "recovery": result("two", rows[:1], [["Recovers", "1 s", True]]),
     }
     text = page.page(results)
     assert "| ours | 1,234 | 1.23 |\n| etcd | 2,000 | – |\n" in text

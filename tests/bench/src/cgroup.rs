@@ -1,57 +1,13 @@
-//! Limits the CPU time and the memory of processes with cgroups (version 1 or 2). This requires
-//! permission to create cgroups.
+//! Limits the memory of processes with cgroups (version 1 or 2). This requires permission to create
+//! cgroups.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 
-/// The CFS period. It is short, so that a request rarely waits for the next period.
-const PERIOD_US: u64 = 20_000;
 /// The time to wait for a cgroup's removal, which succeeds only after its processes have exited.
 const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// One cgroup per process. Drop this after the processes have exited.
-#[derive(Debug, Default)]
-pub struct Limits {
-    groups: Vec<PathBuf>,
-}
-
-impl Limits {
-    /// Limits a process to `cores` CPU cores.
-    pub fn limit(&mut self, pid: u32, cores: f64) -> anyhow::Result<()> {
-        let name = format!("ringkv-bench-{pid}");
-        let quota = (PERIOD_US as f64 * cores) as u64;
-        let (v1, v2) = (Path::new("/sys/fs/cgroup/cpu"), Path::new("/sys/fs/cgroup"));
-        let (group, settings) = if v1.join("cgroup.procs").exists() {
-            let settings = [
-                ("cpu.cfs_period_us", PERIOD_US.to_string()),
-                ("cpu.cfs_quota_us", quota.to_string()),
-            ];
-            (v1.join(name), settings.to_vec())
-        } else if v2.join("cgroup.subtree_control").exists() {
-            let settings = [("cpu.max", format!("{quota} {PERIOD_US}"))];
-            (v2.join(name), settings.to_vec())
-        } else {
-            bail!("no CPU cgroup controller found");
-        };
-        std::fs::create_dir(&group).with_context(|| group.display().to_string())?;
-        self.groups.push(group.clone());
-        for (file, value) in settings
-            .into_iter()
-            .chain([("cgroup.procs", pid.to_string())])
-        {
-            std::fs::write(group.join(file), value).with_context(|| file.to_owned())?;
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Limits {
-    fn drop(&mut self) {
-        self.groups.iter().for_each(|group| remove(group));
-    }
-}
 
 /// A memory limit for each process that runs [`MemoryLimits::script`]. Drop this after the
 /// processes have exited.

@@ -226,20 +226,6 @@ pub fn percentile<T: Copy>(sorted: &[T], permille: usize) -> T {
     sorted[(sorted.len() * permille / 1000).min(sorted.len() - 1)]
 }
 
-/// Returns the longest gap between responses, from the last response before `from` until `to`.
-/// `responses` must be sorted.
-pub fn longest_gap(responses: &[Instant], from: Instant, to: Instant) -> Duration {
-    let first = responses.partition_point(|at| *at <= from);
-    let mut last = first.checked_sub(1).map_or(from, |n| responses[n]);
-    let mut longest = Duration::ZERO;
-    for at in responses[first..].iter().chain([&to]) {
-        let at = *at.min(&to);
-        longest = longest.max(at.saturating_duration_since(last));
-        last = at;
-    }
-    longest
-}
-
 /// A successful request of an open loop.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
@@ -259,11 +245,6 @@ pub struct Responses {
 }
 
 impl Responses {
-    pub fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
-        let times: Vec<Instant> = self.succeeded.iter().map(|response| response.at).collect();
-        longest_gap(&times, from, to)
-    }
-
     /// Returns the p99 latency in µs of the requests that completed in `from..to`.
     pub fn p99_us(&self, from: Instant, to: Instant) -> anyhow::Result<u32> {
         let within = |response: &&Sample| (from..to).contains(&response.at);
@@ -274,12 +255,6 @@ impl Responses {
         }
         all.sort_unstable();
         Ok(percentile(&all, 990))
-    }
-
-    pub fn per_second(&self, from: Instant, to: Instant) -> f64 {
-        let within = |response: &&Sample| (from..to).contains(&response.at);
-        let count = self.succeeded.iter().filter(within).count();
-        count as f64 / (to - from).as_secs_f64()
     }
 
     pub fn add(&mut self, other: Responses) {

@@ -6,7 +6,7 @@
 //!
 //! - [`cases`]: the benchmarks, including the comparisons with etcd.
 //! - [`process`]: starts servers and measures their CPU time and memory.
-//! - [`cgroup`]: limits the CPU time and the memory of servers.
+//! - [`cgroup`]: limits the memory of servers.
 //! - [`clients`]: clients for the DynamoDB API and for etcd.
 //! - [`load`]: closed and open loops, with 64 connections by default.
 //! - [`proxy`]: a slow link between regions.
@@ -44,7 +44,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run the benchmarks.
+    /// Run a benchmark.
     Run(Setup),
     /// Run a baseline HTTP server that returns a constant.
     Constant {
@@ -90,38 +90,12 @@ enum Part {
     Partitions,
     /// The simulator's frame counts for clusters of up to 48 nodes.
     Messages,
-    /// Recovery after kill -9 of the node with the most leaders.
-    Kill,
-    /// A thousand idle partitions.
-    Idle,
-    /// The time from startup to Ready.
-    Start,
-    /// A hundred splits under writes.
-    Splits,
-    /// Scaling from three nodes to five and back.
-    Moves,
-    /// The balance of a cluster of five nodes.
-    Balance,
-    /// Planned restarts of all nodes.
-    Restart,
-    /// Leader transfers and splits when one node is overloaded.
-    Heat,
-    /// A snapshot of 1 GiB to a new node, against a plain stream.
-    Snapshot,
     /// Query of 100 items of 1 KB on one node, against the constant handler.
     Query,
-    /// The cost that two global indexes add to a put.
-    Indexes,
-    /// The rate of an index build beside a light load, relative to its idle rate.
-    Backfill,
     /// Backups, restores, imports and point-in-time recovery, against scans and writes.
     Backup,
     /// The latency of clients during a scrub, and the rate of a salvage against that of a backup.
     Recovery,
-    /// Transactions of two items on three nodes, against single puts.
-    Transactions,
-    /// The lag of indexes and streams behind writes.
-    Lag,
     /// The delay and the throughput of a webhook, and the writes and the memory of an aggregation.
     Pipeline,
     /// The lag, the write latency and the catch-up of a global table in two regions.
@@ -130,20 +104,15 @@ enum Part {
     Cache,
     /// Puts to one item through a proxy with each write policy, against direct puts.
     Writeback,
-    /// Throughput limits, fairness between tables, and the CPU time of admission.
-    Capacity,
     /// Leaderless tables: puts against a Raft table, kill -9, and a repair.
     Leaderless,
-    /// Parsing and validating an UpdateItem request.
-    Parse,
 }
 
 /// The benchmark options.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Setup {
-    /// Run only this benchmark. May be repeated.
-    #[arg(long)]
-    only: Vec<Part>,
+    /// The benchmark to run.
+    part: Part,
     #[arg(long, default_value_t = 64)]
     connections: usize,
     /// The duration of each measurement, in seconds.
@@ -177,12 +146,6 @@ pub struct Setup {
     /// The longest time for which `nodes` and `partitions` wait for rebalancing, in seconds.
     #[arg(long, default_value_t = 600)]
     rebalance_seconds: u64,
-    /// The size of the snapshot, in MiB.
-    #[arg(long, default_value_t = 1024)]
-    snapshot_mib: u64,
-    /// The number of items in the table on which an index is built.
-    #[arg(long, default_value_t = 200_000)]
-    backfill_items: u64,
     /// The number of items of 1 KB in the table that is backed up.
     #[arg(long, default_value_t = 1_050_000)]
     backup_items: u64,
@@ -198,9 +161,6 @@ pub struct Setup {
     /// The size of the data on the node of `volume`, in MiB.
     #[arg(long, default_value_t = 20 * 1024)]
     volume_mib: u64,
-    /// Run only the hot-range workloads whose name contains this text, such as "reads at leaders".
-    #[arg(long, default_value = "")]
-    heat_load: String,
     /// The directory that contains kv-node, kv-operator and sim.
     #[arg(long)]
     bin: PathBuf,
@@ -219,10 +179,6 @@ pub struct Setup {
 }
 
 impl Setup {
-    fn wants(&self, part: Part) -> bool {
-        self.only.is_empty() || self.only.contains(&part)
-    }
-
     fn time(&self) -> Duration {
         Duration::from_secs_f64(self.seconds)
     }
@@ -266,190 +222,38 @@ fn main() -> anyhow::Result<()> {
 }
 
 async fn run(setup: &Setup) -> anyhow::Result<()> {
-    let mut report = Report::new();
+    let report = &mut Report::new();
     report.environment();
-    if setup.wants(Part::Get) {
-        cases::get::run(setup, &mut report).await.context("get")?;
-    }
-    if setup.wants(Part::Put) {
-        cases::put::run(setup, &mut report).await.context("put")?;
-    }
-    if setup.wants(Part::Cluster) {
-        cases::cluster::run(setup, &mut report)
-            .await
-            .context("cluster")?;
-    }
-    run_workloads(setup, &mut report).await?;
-    if setup.wants(Part::Kill) {
-        cases::kill::run(setup, &mut report).await.context("kill")?;
-    }
-    if setup.wants(Part::Idle) {
-        cases::idle::run(setup, &mut report).await.context("idle")?;
-    }
-    if setup.wants(Part::Start) {
-        cases::start::run(setup, &mut report)
-            .await
-            .context("start")?;
-    }
-    if setup.wants(Part::Splits) {
-        cases::splits::run(setup, &mut report)
-            .await
-            .context("splits")?;
-    }
-    if setup.wants(Part::Moves) {
-        cases::moves::run(setup, &mut report)
-            .await
-            .context("moves")?;
-    }
-    if setup.wants(Part::Balance) {
-        cases::balance::run(setup, &mut report)
-            .await
-            .context("balance")?;
-    }
-    if setup.wants(Part::Restart) {
-        cases::restart::run(setup, &mut report)
-            .await
-            .context("restart")?;
-    }
-    if setup.wants(Part::Heat) {
-        cases::heat::run(setup, &mut report).await.context("heat")?;
-    }
-    if setup.wants(Part::Snapshot) {
-        cases::snapshot::run(setup, &mut report)
-            .await
-            .context("snapshot")?;
-    }
-    if setup.wants(Part::Query) {
-        cases::query::run(setup, &mut report)
-            .await
-            .context("query")?;
-    }
-    if setup.wants(Part::Indexes) {
-        cases::indexes::run(setup, &mut report)
-            .await
-            .context("indexes")?;
-    }
-    if setup.wants(Part::Backfill) {
-        cases::backfill::run(setup, &mut report)
-            .await
-            .context("backfill")?;
-    }
-    if setup.wants(Part::Backup) {
-        cases::backup::run(setup, &mut report)
-            .await
-            .context("backup")?;
-    }
-    if setup.wants(Part::Recovery) {
-        cases::recovery::run(setup, &mut report)
-            .await
-            .context("recovery")?;
-    }
-    if setup.wants(Part::Transactions) {
-        cases::transactions::run(setup, &mut report)
-            .await
-            .context("transactions")?;
-    }
-    if setup.wants(Part::Lag) {
-        cases::lag::run(setup, &mut report).await.context("lag")?;
-    }
-    if setup.wants(Part::Pipeline) {
-        cases::pipeline::run(setup, &mut report)
-            .await
-            .context("pipeline")?;
-    }
-    if setup.wants(Part::Regions) {
-        cases::regions::run(setup, &mut report)
-            .await
-            .context("regions")?;
-    }
-    if setup.wants(Part::Cache) {
-        cases::cache::run(setup, &mut report)
-            .await
-            .context("cache")?;
-    }
-    if setup.wants(Part::Capacity) {
-        cases::capacity::run(setup, &mut report)
-            .await
-            .context("capacity")?;
-    }
-    if setup.wants(Part::Leaderless) {
-        cases::leaderless::run(setup, &mut report)
-            .await
-            .context("leaderless")?;
-    }
-    if setup.wants(Part::Parse) {
-        cases::parse::run(setup, &mut report).context("parse")?;
-    }
+    match setup.part {
+        Part::Get => cases::get::run(setup, report).await,
+        Part::Put => cases::put::run(setup, report).await,
+        Part::Cluster => cases::cluster::run(setup, report).await,
+        Part::Mixed => cases::cluster::mixed(setup, report).await,
+        Part::Latency => cases::cluster::latency(setup, report).await,
+        Part::Counters => cases::counters::run(setup, report).await,
+        Part::Returned => cases::returned::run(setup, report).await,
+        Part::Batch => cases::batch::run(setup, report).await,
+        Part::Scan => cases::scan::run(setup, report).await,
+        Part::Ycsb => cases::ycsb::run(setup, report).await,
+        Part::Consistency => cases::ycsb::by_consistency(setup, report).await,
+        Part::Vectors => cases::vectors::run(setup, report).await,
+        Part::Large => cases::large::run(setup, report).await,
+        Part::Volume => cases::volume::run(setup, report).await,
+        Part::Nodes => cases::growth::by_nodes(setup, report).await,
+        Part::Partitions => cases::growth::by_partitions(setup, report).await,
+        Part::Messages => cases::messages::run(setup, report),
+        Part::Query => cases::query::run(setup, report).await,
+        Part::Backup => cases::backup::run(setup, report).await,
+        Part::Recovery => cases::recovery::run(setup, report).await,
+        Part::Pipeline => cases::pipeline::run(setup, report).await,
+        Part::Regions => cases::regions::run(setup, report).await,
+        Part::Cache => cases::cache::run(setup, report).await,
+        Part::Writeback => cases::cache::write_back(setup, report).await,
+        Part::Leaderless => cases::leaderless::run(setup, report).await,
+    }?;
     report.end();
     match &setup.results {
         Some(file) => report.save(file),
         None => Ok(()),
     }
-}
-
-async fn run_workloads(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
-    if setup.wants(Part::Mixed) {
-        cases::cluster::mixed(setup, report)
-            .await
-            .context("mixed")?;
-    }
-    if setup.wants(Part::Latency) {
-        cases::cluster::latency(setup, report)
-            .await
-            .context("latency")?;
-    }
-    if setup.wants(Part::Counters) {
-        cases::counters::run(setup, report)
-            .await
-            .context("counters")?;
-    }
-    if setup.wants(Part::Writeback) {
-        cases::cache::write_back(setup, report)
-            .await
-            .context("writeback")?;
-    }
-    if setup.wants(Part::Returned) {
-        cases::returned::run(setup, report)
-            .await
-            .context("returned")?;
-    }
-    if setup.wants(Part::Batch) {
-        cases::batch::run(setup, report).await.context("batch")?;
-    }
-    if setup.wants(Part::Scan) {
-        cases::scan::run(setup, report).await.context("scan")?;
-    }
-    if setup.wants(Part::Ycsb) {
-        cases::ycsb::run(setup, report).await.context("ycsb")?;
-    }
-    if setup.wants(Part::Consistency) {
-        cases::ycsb::by_consistency(setup, report)
-            .await
-            .context("consistency")?;
-    }
-    if setup.wants(Part::Vectors) {
-        cases::vectors::run(setup, report)
-            .await
-            .context("vectors")?;
-    }
-    if setup.wants(Part::Large) {
-        cases::large::run(setup, report).await.context("large")?;
-    }
-    if setup.wants(Part::Volume) {
-        cases::volume::run(setup, report).await.context("volume")?;
-    }
-    if setup.wants(Part::Nodes) {
-        cases::growth::by_nodes(setup, report)
-            .await
-            .context("nodes")?;
-    }
-    if setup.wants(Part::Partitions) {
-        cases::growth::by_partitions(setup, report)
-            .await
-            .context("partitions")?;
-    }
-    if setup.wants(Part::Messages) {
-        cases::messages::run(setup, report).context("messages")?;
-    }
-    Ok(())
 }

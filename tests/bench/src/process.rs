@@ -193,11 +193,6 @@ pub fn peak_resident_bytes(pid: u32) -> anyhow::Result<u64> {
     status_bytes(pid, "VmHWM:")
 }
 
-/// Returns the resident memory of a process, in bytes.
-pub fn resident_bytes(pid: u32) -> anyhow::Result<u64> {
-    status_bytes(pid, "VmRSS:")
-}
-
 /// Returns the resident memory of a process that is not backed by a file, in bytes.
 pub fn anonymous_bytes(pid: u32) -> anyhow::Result<u64> {
     status_bytes(pid, "RssAnon:")

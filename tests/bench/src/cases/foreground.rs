@@ -1,12 +1,10 @@
 //! A foreground load that runs while the cluster is changed: an open loop of half puts and half
-//! gets, at a fraction of saturation. The latency of fdatasync on the disk is measured alongside.
+//! gets, at a fraction of saturation.
 //!
 //! Saturation is measured with half of the connections writing and half reading. Gets are faster,
 //! so that measurement has more gets than the load. The load is therefore a larger fraction of what
 //! the cluster can sustain with an even mix.
 
-use std::fs::File;
-use std::io::{Seek, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,20 +13,17 @@ use super::local::Node;
 use crate::Setup;
 use crate::clients::failover::FailoverClient;
 use crate::clients::http::{Http, Requests};
-use crate::load::{Connection, OpenLoop, Responses, drive};
+use crate::load::{OpenLoop, Responses, drive};
 use crate::report::Report;
 
 /// The load, as a percentage of saturation.
 pub const LOAD_PERCENT: u8 = 25;
-const SYNC_EVERY: Duration = Duration::from_millis(50);
-const SYNC_BYTES: usize = 4096;
 
 /// The running load. It stops when it is dropped.
 #[derive(Debug)]
 pub struct Foreground {
     writes: OpenLoop,
     reads: OpenLoop,
-    disk: OpenLoop,
 }
 
 /// The results of each loop.
@@ -36,22 +31,6 @@ pub struct Foreground {
 pub struct Results {
     pub writes: Responses,
     pub reads: Responses,
-    pub disk: Responses,
-}
-
-/// Probes the disk that holds all data. Each call is a small write followed by fdatasync.
-struct Disk(Arc<File>);
-
-impl Connection for Disk {
-    async fn call(&mut self, _: u64) -> anyhow::Result<()> {
-        let file = self.0.clone();
-        let sync = move || {
-            (&*file).rewind()?;
-            (&*file).write_all(&[7; SYNC_BYTES])?;
-            file.sync_data()
-        };
-        Ok(tokio::task::spawn_blocking(sync).await??)
-    }
 }
 
 impl Foreground {
@@ -78,11 +57,9 @@ impl Foreground {
             let clients = FailoverClient::pool(&servers, each, requests);
             OpenLoop::start(clients, keys, every)
         };
-        let disk = Disk(Arc::new(File::create(setup.dir("disk")?.join("file"))?));
         Ok(Foreground {
             writes: start(puts),
             reads: start(gets),
-            disk: OpenLoop::start(vec![disk], 1, SYNC_EVERY),
         })
     }
 
@@ -91,7 +68,6 @@ impl Foreground {
         Ok(Results {
             writes: self.writes.stop().await?,
             reads: self.reads.stop().await?,
-            disk: self.disk.stop().await?,
         })
     }
 }

@@ -9,8 +9,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use kv_bench::ideal_balance::Zones;
-use kv_proto::client::ClientTls;
 use serde_json::Value;
 
 use crate::Setup;
@@ -18,8 +16,6 @@ use crate::clients::signature::{ACCESS_KEY, SECRET_KEY};
 use crate::process::Server;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
-/// The time that a change of the cluster may take, including its data moves.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 const METRICS_ATTEMPTS: usize = 10;
 /// Without `auth`, a local cluster would skip the verification of signatures that it does on
@@ -39,8 +35,6 @@ pub struct Local {
     program: PathBuf,
     file: PathBuf,
     dir: PathBuf,
-    /// The time from startup to Ready.
-    pub took: Duration,
 }
 
 /// A node as the status shows it.
@@ -48,13 +42,9 @@ pub struct Local {
 pub struct Node {
     pub name: String,
     pub id: u64,
-    pub zone: String,
     pub pid: u32,
     pub address: SocketAddr,
-    pub leaders: u64,
     pub replicas: u64,
-    /// The node's share of the token ring.
-    pub share: f64,
 }
 
 impl Local {
@@ -98,12 +88,11 @@ impl Local {
             node.as_os_str(),
         ];
         let operator = Server::start(setup.kv_operator(), arguments, &log)?;
-        let mut local = Local {
+        let local = Local {
             operator: Some(operator),
             program: setup.kv_operator(),
             file,
             dir: state,
-            took: Duration::ZERO,
         };
         while !local.is_ready() {
             if began.elapsed() > TIMEOUT {
@@ -111,7 +100,6 @@ impl Local {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        local.took = began.elapsed();
         Ok(local)
     }
 
@@ -138,12 +126,6 @@ impl Local {
     pub fn status(&self) -> anyhow::Result<Value> {
         let output = self.command(&["status", "-o", "json"])?;
         Ok(serde_json::from_slice::<Value>(&output)?["status"].take())
-    }
-
-    /// Returns up to a thousand rows of `top`. `kind` is `partitions` or `nodes`.
-    pub fn top(&self, kind: &str) -> anyhow::Result<Vec<Value>> {
-        let output = self.command(&["top", kind, "--limit", "1000", "-o", "json"])?;
-        Ok(serde_json::from_slice(&output)?)
     }
 
     /// Replaces the YAML lines below `spec:` in the cluster's file.
@@ -216,23 +198,6 @@ impl Local {
         self.total("ringkv_raft_elections_total")
     }
 
-    /// Returns the TLS credentials that a node uses with its peers.
-    pub fn certificates(&self, node: &Node) -> anyhow::Result<ClientTls> {
-        let config = self.dir.join("nodes").join(&node.name).join("node.json");
-        let config: Value = serde_json::from_slice(&std::fs::read(config)?)?;
-        let path = |name: &str| {
-            config["tls"][name]
-                .as_str()
-                .map(Path::new)
-                .context("a path")
-        };
-        Ok(ClientTls::from_files(
-            path("ca")?,
-            path("cert")?,
-            path("key")?,
-        )?)
-    }
-
     /// Sends a signal to the operator.
     pub fn signal_operator(&self, signal: rustix::process::Signal) {
         if let Some(operator) = &self.operator {
@@ -294,35 +259,10 @@ impl Local {
             && condition(&status, "Progressing") == "False"
     }
 
-    /// Waits until the cluster has settled. It polls at the interval `every`, and calls `on_poll`
-    /// each time.
-    pub async fn wait_until_settled(
-        &self,
-        nodes: usize,
-        every: Duration,
-        mut on_poll: impl FnMut(&Local),
-    ) -> anyhow::Result<()> {
-        let began = Instant::now();
-        // Give the operator time to start the change that was just requested.
-        tokio::time::sleep(every).await;
-        while !self.has_settled(nodes) {
-            ensure!(began.elapsed() < CHANGE_TIMEOUT, "{}", self.status()?);
-            on_poll(self);
-            tokio::time::sleep(every).await;
-        }
-        Ok(())
-    }
-
     /// Returns the addresses of the nodes' DynamoDB API, and the IDs of their processes.
     pub fn servers(&self) -> anyhow::Result<(Vec<SocketAddr>, Vec<u32>)> {
         let nodes = self.nodes()?.into_iter();
         Ok(nodes.map(|node| (node.address, node.pid)).unzip())
-    }
-
-    /// Returns the zones of all nodes.
-    pub fn zones(&self) -> anyhow::Result<Zones> {
-        let nodes = self.nodes()?.into_iter();
-        Ok(nodes.map(|node| (node.id, node.zone)).collect())
     }
 
     pub fn nodes(&self) -> anyhow::Result<Vec<Node>> {
@@ -335,12 +275,9 @@ impl Local {
                 Ok(Node {
                     name: text("name")?.to_owned(),
                     id: node["id"].as_u64().context("an id")?,
-                    zone: text("zone")?.to_owned(),
                     pid: u32::try_from(node["pid"].as_u64().context("pid")?)?,
                     address: text("endpoint")?.trim_start_matches("http://").parse()?,
-                    leaders: node["leaders"].as_u64().unwrap_or(0),
                     replicas: node["partitions"].as_u64().unwrap_or(0),
-                    share: node["share"].as_f64().unwrap_or(0.0),
                 })
             })
             .collect()

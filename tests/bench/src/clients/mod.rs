@@ -4,12 +4,10 @@
 //! - [`signature`]: signs its requests.
 //! - [`ycsb`]: a client for the YCSB workloads.
 //! - [`failover`]: a client that fails over between nodes.
-//! - [`routed`]: a client that sends each request to the partition leader.
 //! - [`bulk`]: batch loading of large tables.
 //! - [`grpc`]: unary gRPC calls.
 //! - [`etcd`]: etcd's gRPC API.
 //! - [`constant`]: a baseline HTTP server that returns a constant.
-//! - [`stream`]: a baseline gRPC stream for snapshots.
 
 pub mod bulk;
 pub mod constant;
@@ -17,9 +15,7 @@ pub mod etcd;
 pub mod failover;
 pub mod grpc;
 pub mod http;
-pub mod routed;
 pub mod signature;
-pub mod stream;
 pub mod ycsb;
 
 pub use kv_bench::values::value_of;
