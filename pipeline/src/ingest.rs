@@ -4,10 +4,9 @@
 //! The item's key is the `Idempotency-Key`, so a repeated post stores nothing.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,10 +14,9 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use kv_pipeline_spec::status::State;
+use kv_probes::causes::describe;
+use kv_probes::http::{Connection, Handler, Limit, Settings};
 use serde_json::json;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
@@ -31,7 +29,6 @@ use crate::aggregate::{PAYLOAD, PAYLOAD_BYTES_MAX, summarize_post};
 use crate::client;
 use crate::client::items::{If, item, number, string, text_in};
 use crate::context::{Context, now_ms};
-use crate::problems::describe;
 use crate::tables::EXPIRES_AT;
 use crate::worker::Worker;
 
@@ -52,7 +49,6 @@ const BUFFER_BYTES: usize = 16 << 10;
 /// The time for a request's headers, including the idle time before it.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The status and the message of an error response.
 struct Rejection(StatusCode, String);
@@ -77,44 +73,43 @@ fn unavailable(cause: &str) -> Rejection {
 
 /// Serves the endpoint until the future is dropped.
 pub async fn serve(listener: TcpListener, worker: Arc<Worker>) {
-    let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let settings = Settings {
+        name: "events",
+        connections: Limit::Wait(CONNECTIONS_MAX),
+        header_timeout: Some(HEADER_TIMEOUT),
+        unauthenticated_timeout: Some(AUTHENTICATION_TIMEOUT),
+        protocol: |http| http.max_buf_size(BUFFER_BYTES),
+    };
     let posts = Arc::new(Semaphore::new(POSTS_MAX));
-    // Each connection holds a clone of its client's semaphore.
-    let mut clients: HashMap<IpAddr, Arc<Semaphore>> = HashMap::new();
-    while let Ok(permit) = connections.clone().acquire_owned().await {
-        let Ok((stream, address)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        clients.retain(|_, posts| Arc::strong_count(posts) > 1);
-        let own = clients.entry(address.ip());
-        let own = own.or_insert_with(|| Arc::new(Semaphore::new(CLIENT_POSTS_MAX)));
-        if Arc::strong_count(own) > CLIENT_CONNECTIONS_MAX {
-            continue;
-        }
-        let (worker, posts) = (worker.clone(), [own.clone(), posts.clone()]);
-        tokio::spawn(async move {
-            let _ = stream.set_nodelay(true);
-            let is_known = AtomicBool::new(false);
-            let service = service_fn(|request| async {
-                Ok::<_, Infallible>(respond(accept(&worker, &posts, &is_known, request).await))
-            });
-            let connection = http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(HEADER_TIMEOUT)
-                .max_buf_size(BUFFER_BYTES)
-                .serve_connection(TokioIo::new(stream), service);
-            let mut connection = std::pin::pin!(connection);
-            let outcome = match timeout(AUTHENTICATION_TIMEOUT, &mut connection).await {
-                Ok(outcome) => outcome,
-                Err(_) if is_known.load(Ordering::Relaxed) => connection.await,
-                Err(_) => Ok(()),
-            };
-            if let Err(error) = outcome {
-                tracing::debug!(%error, "a connection for events failed");
-            }
-            drop(permit);
+    // Each connection holds a clone of its producer.
+    let mut producers: HashMap<IpAddr, Arc<Producer>> = HashMap::new();
+    kv_probes::http::serve(listener, settings, |address| {
+        producers.retain(|_, producer| Arc::strong_count(producer) > 1);
+        let producer = producers.entry(address.ip()).or_insert_with(|| {
+            Arc::new(Producer {
+                worker: worker.clone(),
+                posts: [Arc::new(Semaphore::new(CLIENT_POSTS_MAX)), posts.clone()],
+            })
         });
+        (Arc::strong_count(producer) <= CLIENT_CONNECTIONS_MAX).then(|| producer.clone())
+    })
+    .await;
+}
+
+/// The state that the connections from one address share.
+struct Producer {
+    worker: Arc<Worker>,
+    /// The limits on the posts of this address, and on those of all addresses.
+    posts: [Arc<Semaphore>; 2],
+}
+
+impl Handler for Producer {
+    async fn respond(
+        &self,
+        request: Request<Incoming>,
+        from: &Connection,
+    ) -> Response<Full<Bytes>> {
+        respond(accept(&self.worker, &self.posts, from, request).await)
     }
 }
 
@@ -136,7 +131,7 @@ fn respond(outcome: Result<serde_json::Value, Rejection>) -> Response<Full<Bytes
 async fn accept(
     worker: &Worker,
     [own_posts, all_posts]: &[Arc<Semaphore>; 2],
-    is_known: &AtomicBool,
+    connection: &Connection,
     request: Request<Incoming>,
 ) -> Result<serde_json::Value, Rejection> {
     if (request.method(), request.uri().path()) != (&Method::POST, "/events") {
@@ -146,7 +141,7 @@ async fn accept(
         ));
     }
     authenticate(&worker.context, request.headers())?;
-    is_known.store(true, Ordering::Relaxed);
+    connection.authenticate();
     let key = match request
         .headers()
         .get("idempotency-key")

@@ -94,7 +94,7 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::problems::describe;
+    use kv_probes::causes::describe;
 
     #[test]
     fn the_examples_are_valid() {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use kv_pipeline_spec::status::State;
+use kv_probes::causes::describe;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use serde::{Deserialize, Serialize};
@@ -53,15 +54,6 @@ impl From<client::Error> for Problem {
         };
         Problem::new(state, describe(&error))
     }
-}
-
-/// Describes an error together with its causes.
-pub fn describe(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(error.source(), |&cause| cause.source());
-    causes.fold(error.to_string(), |text, cause| match cause.to_string() {
-        cause if text.contains(&cause) => text,
-        cause => format!("{text}: {cause}"),
-    })
 }
 
 /// The lasting failures of a worker.

@@ -12,25 +12,20 @@
 mod files;
 mod guard;
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderName, HeaderValue};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use kv_probes::Newest;
-use tokio::net::{TcpListener, TcpStream};
+use kv_probes::http::{self, Connection, Handler, Limit, Newest, Settings};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::time::timeout;
 
 use self::guard::Token;
 
@@ -49,8 +44,6 @@ const CALLS_MAX: usize = 16;
 const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The maximum wait for the headers of the next request, and for a body.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause after `accept` has failed, for example for lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// One request of the front end. Its token has been verified.
 #[derive(Clone, Debug)]
@@ -139,24 +132,14 @@ impl Console {
             calls: Semaphore::new(CALLS_MAX),
             authorized: Newest::default(),
         });
-        let stop = CancellationToken::new();
-        let _stop_on_drop = stop.clone().drop_guard();
-        let connections = Newest::default();
-        loop {
-            match self.listener.accept().await {
-                Ok((stream, client)) => {
-                    let close = Arc::new(stop.child_token());
-                    connections.push(&close, CONNECTIONS_MAX);
-                    tokio::spawn(server.clone().connection(stream, client, close));
-                    // A connection should get to send its request before newer ones replace it.
-                    tokio::task::yield_now().await;
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection for the console");
-                    sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
+        let settings = Settings {
+            name: "console",
+            connections: Limit::CloseOldest(CONNECTIONS_MAX),
+            header_timeout: Some(READ_TIMEOUT),
+            unauthenticated_timeout: None,
+            protocol: |http| http.max_buf_size(READ_BUFFER_BYTES),
+        };
+        http::serve(self.listener, settings, |_| Some(server.clone())).await;
     }
 }
 
@@ -169,39 +152,16 @@ struct Server<B> {
     authorized: Newest,
 }
 
-/// The state of one connection.
-struct Connection {
-    client: SocketAddr,
-    /// Closes the connection. It counts against the limit of the [`Newest`] that has this `Arc`.
-    close: Mutex<Arc<CancellationToken>>,
+impl<B: Backend> Handler for Server<B> {
+    async fn respond(&self, request: Request<Incoming>, connection: &Connection) -> Page {
+        let mut response = self.route(request, connection).await;
+        self.add_security_headers(&mut response);
+        response
+    }
 }
 
 impl<B: Backend> Server<B> {
-    async fn connection(
-        self: Arc<Self>,
-        stream: TcpStream,
-        client: SocketAddr,
-        close: Arc<CancellationToken>,
-    ) {
-        let closed = CancellationToken::clone(&close);
-        let close = Mutex::new(close);
-        let state = Connection { client, close };
-        let service = service_fn(|request| async {
-            let mut response = self.respond(request, &state).await;
-            self.add_security_headers(&mut response);
-            Ok::<_, Infallible>(response)
-        });
-        let connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(READ_TIMEOUT)
-            .max_buf_size(READ_BUFFER_BYTES)
-            .serve_connection(TokioIo::new(stream), service);
-        if let Some(Err(error)) = closed.run_until_cancelled(connection).await {
-            tracing::debug!(%error, "a connection for the console failed");
-        }
-    }
-
-    async fn respond(&self, request: Request<Incoming>, connection: &Connection) -> Page {
+    async fn route(&self, request: Request<Incoming>, connection: &Connection) -> Page {
         if let Err(message) = guard::check_origin(request.headers()) {
             return json(Reply::error(403, message));
         }
@@ -230,7 +190,7 @@ impl<B: Backend> Server<B> {
                 the console started.";
             return Reply::error(401, message);
         }
-        self.keep_open(connection);
+        connection.move_to(&self.authorized, CONNECTIONS_MAX);
         if method == "Session" {
             return Reply::json(&serde_json::json!({
                 "allowWrites": self.allow_writes,
@@ -253,13 +213,6 @@ impl<B: Backend> Server<B> {
             client: connection.client,
         };
         self.backend.call(call).await
-    }
-
-    /// Moves a connection among the authorized ones, so that others cannot displace it.
-    fn keep_open(&self, connection: &Connection) {
-        let mut close = (connection.close.lock()).unwrap_or_else(PoisonError::into_inner);
-        *close = Arc::new(CancellationToken::clone(&close));
-        self.authorized.push(&close, CONNECTIONS_MAX);
     }
 
     fn add_security_headers(&self, response: &mut Page) {

@@ -9,30 +9,27 @@
 //! too many connections are open, the oldest is closed.
 //!
 //! [`bind`], in the module `listen`, opens the listeners of all programs. [`namespace`] stops a
-//! program whose pod was copied. [`profile`] tells whether a program is optimized.
+//! program whose pod was copied. [`profile`] tells whether a program is optimized. [`http`] is
+//! the server itself, which other endpoints share. [`causes`] describes an error with its causes.
 
+pub mod causes;
+pub mod http;
 mod listen;
 pub mod namespace;
 pub mod profile;
 
-use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::fmt;
-use std::future::ready;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
+use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::net::TcpListener;
 
+use http::{Connection, Handler, Limit, Newest, Settings};
 pub use listen::bind;
 
 const CONNECTIONS_MAX: usize = 128;
@@ -42,8 +39,6 @@ const SCRAPES_MAX: usize = 16;
 const READ_BUFFER_BYTES: usize = 16 << 10;
 /// Each connection carries one request, and ends after this time at the latest.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause after `accept` has failed, for example for lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// The content of the pages. The functions are called for each request and must not block.
@@ -52,24 +47,6 @@ pub struct Pages {
     pub metrics: Box<dyn Fn() -> Result<String, fmt::Error> + Send + Sync>,
     /// Returns why the process is not ready, if it is not.
     pub readiness: Box<dyn Fn() -> Result<(), String> + Send + Sync>,
-}
-
-/// The newest open connections of one kind.
-#[derive(Default)]
-pub struct Newest(Mutex<VecDeque<Weak<CancellationToken>>>);
-
-impl Newest {
-    /// Adds a connection, and closes the oldest if there are more than `count_max`.
-    pub fn push(&self, close: &Arc<CancellationToken>, count_max: usize) {
-        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        open.retain(|close| close.strong_count() > 0);
-        open.push_back(Arc::downgrade(close));
-        if open.len() > count_max
-            && let Some(oldest) = open.pop_front().and_then(|close| close.upgrade())
-        {
-            oldest.cancel();
-        }
-    }
 }
 
 /// Returns the JSON of `/status`. It is called for each request and must not block.
@@ -94,42 +71,21 @@ pub async fn serve_with_status(listener: TcpListener, pages: Pages, status: Opti
         status,
         scrapes,
     });
-    let connections = Newest::default();
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                let close = Arc::default();
-                connections.push(&close, CONNECTIONS_MAX);
-                tokio::spawn(server.clone().connection(stream, close));
-                // A connection should get to send its request before newer ones replace it.
-                tokio::task::yield_now().await;
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection for metrics or probes");
-                sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
+    let settings = Settings {
+        name: "probes",
+        connections: Limit::CloseOldest(CONNECTIONS_MAX),
+        header_timeout: None,
+        unauthenticated_timeout: Some(CONNECTION_TIMEOUT),
+        protocol: |http| http.keep_alive(false).max_buf_size(READ_BUFFER_BYTES),
+    };
+    http::serve(listener, settings, |_| Some(server.clone())).await;
 }
 
-impl Server {
-    async fn connection(self: Arc<Self>, stream: TcpStream, close: Arc<CancellationToken>) {
-        let service =
-            service_fn(|request| ready(Ok::<_, Infallible>(self.respond(&request, &close))));
-        let connection = http1::Builder::new()
-            .keep_alive(false)
-            .max_buf_size(READ_BUFFER_BYTES)
-            .serve_connection(TokioIo::new(stream), service);
-        let connection = close.run_until_cancelled(timeout(CONNECTION_TIMEOUT, connection));
-        if let Some(Ok(Err(error))) = connection.await {
-            tracing::debug!(%error, "a connection for metrics or probes failed");
-        }
-    }
-
-    fn respond<B>(
+impl Handler for Server {
+    async fn respond(
         &self,
-        request: &Request<B>,
-        close: &Arc<CancellationToken>,
+        request: Request<Incoming>,
+        connection: &Connection,
     ) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, "Use GET or HEAD.");
@@ -142,7 +98,7 @@ impl Server {
         }
         match request.uri().path() {
             "/metrics" => {
-                self.scrapes.push(close, SCRAPES_MAX);
+                self.scrapes.push(connection, SCRAPES_MAX);
                 match (self.pages.metrics)() {
                     Ok(text) => page(StatusCode::OK, OPEN_METRICS, text),
                     Err(fmt::Error) => plain(
@@ -182,6 +138,8 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+    use tokio::time::timeout;
 
     use super::*;
 

@@ -3,24 +3,14 @@
 /// Joins the messages of an error and its causes with colons, omitting repetitions.
 #[must_use]
 pub fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
+    kv_probes::causes::describe_with(error, |cause| {
         // The client's own text for a rejected request is a debug dump of the whole response.
         let boxed = cause.downcast_ref::<Box<kube::Error>>().map(Box::as_ref);
-        if let Some(kube::Error::Api(status)) = boxed.or(cause.downcast_ref()) {
-            if !text.contains(&status.message) {
-                text = format!("{text}: {}", status.message);
-            }
-            break;
+        match boxed.or(cause.downcast_ref())? {
+            kube::Error::Api(status) => Some(status.message.clone()),
+            _ => None,
         }
-        let cause_text = cause.to_string();
-        if !text.ends_with(&cause_text) {
-            text = format!("{text}: {cause_text}");
-        }
-        source = cause.source();
-    }
-    text
+    })
 }
 
 #[cfg(test)]

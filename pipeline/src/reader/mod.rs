@@ -8,6 +8,7 @@ mod segment;
 mod shard;
 
 use kv_pipeline_spec::status::State;
+use kv_probes::causes::describe;
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 
 pub use shard::RETENTION_MS;
@@ -17,7 +18,7 @@ use self::shard::ShardReader;
 use crate::client;
 use crate::context::Context;
 use crate::lease::{Interruption, PageEnd};
-use crate::problems::{Problem, describe};
+use crate::problems::Problem;
 use crate::record::Record;
 use crate::sequence::Sequence;
 use crate::store::{Checkpoint, Control};

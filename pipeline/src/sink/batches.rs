@@ -12,13 +12,14 @@ use std::time::Instant;
 
 use futures::StreamExt as _;
 use kv_pipeline_spec::status::State;
+use kv_probes::causes::describe;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::context::{Context, now_ms};
 use crate::dead_letters::Letter;
 use crate::lease::{Interruption, Lease};
-use crate::problems::{Problem, Problems, describe};
+use crate::problems::{Problem, Problems};
 use crate::reader::Reader;
 use crate::record::Record;
 use crate::sequence::Sequence;

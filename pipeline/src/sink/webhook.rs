@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use kv_pipeline_spec::spec;
+use kv_probes::causes::describe;
 use reqwest::StatusCode;
 use sha2::Sha256;
 
@@ -14,7 +15,6 @@ use super::batches::{BatchSink, Failure, Limits};
 use super::connection::Connection;
 use super::event::{self, FAILURES};
 use crate::context::now_ms;
-use crate::problems::describe;
 use crate::record::Record;
 use crate::secret::Secret;
 use crate::tls;

@@ -10,11 +10,12 @@ use futures::future::BoxFuture;
 use kv_access::Access;
 use kv_api::proxy::Proxy as _;
 use kv_frontend::Limits;
+use kv_probes::causes::describe;
 use kv_proto::cache_config::CacheConfig;
 use tokio::task::JoinSet;
 
 use super::bounds::Bounds;
-use super::failure::{Failure, error_chain};
+use super::failure::Failure;
 use super::frontends::{Frontends, address_of, listen, load_access};
 use crate::exit::ExitStatus;
 use crate::proxy::Proxy;
@@ -127,5 +128,5 @@ fn load_dialer(config: &CacheConfig) -> Result<Dialer, Failure> {
         key: config.tls.key.clone(),
     };
     Dialer::load(files, &config.cluster_id)
-        .map_err(|e| Failure::new(ExitStatus::Config, error_chain(&e)))
+        .map_err(|e| Failure::new(ExitStatus::Config, describe(&e)))
 }

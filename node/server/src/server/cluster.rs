@@ -8,11 +8,12 @@ use kv_core::ids::NodeId;
 use kv_core::meta::adoption::AdoptCopy;
 use kv_core::reactor::Tuning;
 use kv_core::wire::WIRE_VERSION;
+use kv_probes::causes::describe;
 
 use super::Node;
 use super::bounds::Bounds;
 use super::disk::{Disk, Opened, open_dir};
-use super::failure::{Failure, error_chain, start_failure};
+use super::failure::{Failure, start_failure};
 use super::frontends::{listen, load_access};
 use super::hooks::{on_fatal, on_full, on_version};
 use super::peers::{PeerInbound, Peers, start_gossip};
@@ -135,7 +136,7 @@ impl Node {
                     }
                     transport::StartError::Tls(_) => ExitStatus::Config,
                 };
-                Failure::new(status, error_chain(&error))
+                Failure::new(status, describe(&error))
             })?;
         let transport = Arc::new(transport);
         // Set this before dialing any peer. An older build would reject a wire version above the

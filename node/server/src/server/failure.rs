@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use kv_core::reactor::{Fatal, RecoverError};
+use kv_probes::causes::describe;
 
 use crate::exit::ExitStatus;
 use crate::runtime::{self, FatalError};
@@ -74,17 +75,6 @@ impl From<kv_core::store::Error> for Failure {
     }
 }
 
-pub(super) fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(inner) = source {
-        text.push_str(": ");
-        text.push_str(&inner.to_string());
-        source = inner.source();
-    }
-    text
-}
-
 /// If the failure is corruption, durably retires the node's identity. Call it before the process
 /// exits.
 pub(super) fn retire(dir: &Path, failure: &Failure) {
@@ -114,8 +104,8 @@ pub(super) fn start_failure(dir: &Path, error: runtime::StartError) -> Failure {
         runtime::StartError::Log(error) => error.into(),
         // A read error may be temporary, so it does not count as corruption.
         runtime::StartError::Recover(RecoverError::Store(error)) => error.into(),
-        runtime::StartError::Recover(_) => Failure::new(ExitStatus::Corrupt, error_chain(&error)),
-        runtime::StartError::Thread(_) => Failure::new(ExitStatus::System, error_chain(&error)),
+        runtime::StartError::Recover(_) => Failure::new(ExitStatus::Corrupt, describe(&error)),
+        runtime::StartError::Thread(_) => Failure::new(ExitStatus::System, describe(&error)),
     };
     retire(dir, &failure);
     failure

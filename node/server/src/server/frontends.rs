@@ -9,11 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use kv_access::Access;
 use kv_access::config::User;
 use kv_api::Database;
+use kv_probes::causes::describe;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::failure::{Failure, error_chain, terminate};
+use super::failure::{Failure, terminate};
 use crate::exit::ExitStatus;
 use crate::telemetry::Metrics;
 
@@ -113,7 +114,7 @@ impl Frontends {
         let serving = kv_grpc::serve(kv, database, kv_config, counts, self.shutdown.clone());
         self.spawn(async move {
             if let Err(error) = serving.await {
-                let message = format!("the gRPC server failed: {}", error_chain(&error));
+                let message = format!("the gRPC server failed: {}", describe(&error));
                 terminate(&Failure::new(ExitStatus::System, message));
             }
         });

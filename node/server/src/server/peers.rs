@@ -8,8 +8,9 @@ use bytes::Bytes;
 use kv_core::ids::NodeId;
 use kv_core::meta::records::NodeState;
 use kv_core::reactor::{Fatal, Lane as CoreLane};
+use kv_probes::causes::describe;
 
-use super::failure::{Failure, error_chain, terminate};
+use super::failure::{Failure, terminate};
 use crate::admin::control::NodeControl;
 use crate::exit::ExitStatus;
 use crate::runtime::mailbox::Mailboxes;
@@ -113,7 +114,7 @@ pub(super) async fn start_gossip(control: &NodeControl, transport: &Arc<Transpor
             let _ = control.gossip.set(gossip);
         }
         Err(error) => tracing::warn!(
-            error = error_chain(&error),
+            error = describe(&error),
             "continuing without gossip; failed nodes may be detected later"
         ),
     }

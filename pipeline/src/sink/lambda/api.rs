@@ -2,22 +2,16 @@
 //! [Lambda Runtime API](https://docs.aws.amazon.com/lambda/latest/dg/runtimes-api.html), a call
 //! with which `redrive` invokes a handler, and the liveness probes of the handlers.
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use kv_pipeline_spec::lambda::PROBE_PATH;
-use kv_probes::Newest;
+use kv_probes::http::{Connection, Handler, Limit, Settings};
 use serde_json::Value;
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
 
 use super::PAYLOAD_BYTES_MAX;
 use super::pool::Pool;
@@ -27,7 +21,6 @@ use crate::sink::Failure;
 pub const INVOKE_PATH: &str = "/2015-03-31/functions/function/invocations";
 const RUNTIME_PATH: &str = "/2018-06-01/runtime/";
 const CONNECTIONS_MAX: usize = 64;
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const ERROR_TYPE_CHARS_MAX: usize = 100;
 
 type Reply = Response<Full<Bytes>>;
@@ -40,29 +33,30 @@ fn reply(status: StatusCode, body: impl Into<Bytes>) -> Reply {
 
 /// Serves the Runtime API of one handler, or else the probes of all handlers.
 pub async fn serve(listener: TcpListener, pool: Arc<Pool>, handler: Option<usize>) {
-    let connections = Newest::default();
-    loop {
-        let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        let (pool, close) = (pool.clone(), Arc::new(CancellationToken::new()));
-        connections.push(&close, CONNECTIONS_MAX);
-        tokio::spawn(async move {
-            let _ = stream.set_nodelay(true);
-            let service = service_fn(|request| async {
-                Ok::<_, Infallible>(match handler {
-                    Some(index) => respond(&pool, index, request).await,
-                    None => probe(&pool, request),
-                })
-            });
-            // Runtimes expect the capitals that Lambda sends. A handler waits without a limit.
-            let connection = http1::Builder::new()
-                .title_case_headers(true)
-                .header_read_timeout(None)
-                .serve_connection(TokioIo::new(stream), service);
-            close.run_until_cancelled(connection).await;
-        });
+    let settings = Settings {
+        name: "lambda",
+        connections: Limit::CloseOldest(CONNECTIONS_MAX),
+        // A handler waits without a limit.
+        header_timeout: None,
+        unauthenticated_timeout: None,
+        // Runtimes expect the capitals that Lambda sends.
+        protocol: |http| http.title_case_headers(true),
+    };
+    let server = Arc::new(Server { pool, handler });
+    kv_probes::http::serve(listener, settings, |_| Some(server.clone())).await;
+}
+
+struct Server {
+    pool: Arc<Pool>,
+    handler: Option<usize>,
+}
+
+impl Handler for Server {
+    async fn respond(&self, request: Request<Incoming>, _: &Connection) -> Reply {
+        match self.handler {
+            Some(index) => respond(&self.pool, index, request).await,
+            None => probe(&self.pool, request),
+        }
     }
 }
 

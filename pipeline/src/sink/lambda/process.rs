@@ -8,6 +8,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kv_probes::causes::describe;
 use rustix::process::{
     DumpableBehavior, Pid, Signal, kill_process_group, set_dumpable_behavior,
     set_parent_process_death_signal,
@@ -16,7 +17,6 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout};
 
 use super::pool::Pool;
-use crate::problems::describe;
 use crate::secret::Secret;
 
 /// The hidden subcommand that calls [`launch`].

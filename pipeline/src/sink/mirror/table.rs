@@ -3,13 +3,14 @@
 use std::fmt::Write as _;
 
 use kv_pipeline_spec::status::State;
+use kv_probes::causes::describe;
 use serde_json::{Value, json};
 
 use super::{Change, FENCE_SECONDS, Fence};
 use crate::client::scan::Segment;
 use crate::context::{Context, Side, now_ms};
 use crate::description::{Description, describe_key};
-use crate::problems::{Problem, describe};
+use crate::problems::Problem;
 use crate::sink::Failure;
 use crate::store::Control;
 use crate::tables::{self, CLAIM_PREFIX, CUT_OVER_TAG, EXPIRES_AT};
