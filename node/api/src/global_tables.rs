@@ -67,7 +67,7 @@ impl Conflicts {
     }
 }
 
-/// The part of a [`Database`](crate::Database) that involves other regions.
+/// The part of a [`Catalog`](crate::Catalog) that involves other regions.
 #[async_trait]
 pub trait GlobalTables: Send + Sync {
     /// Returns the regions, from this node's metadata.

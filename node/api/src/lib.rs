@@ -1,14 +1,15 @@
 //! The interface between the API front ends (DynamoDB over HTTP, gRPC) and the cluster. Both sides
 //! depend on this crate and not on each other, so an edit of one does not rebuild the other.
 //!
-//! - [`Database`]: the trait through which a front end uses the cluster.
-//! - `requests`, `archive`, `transactions`, `error`: its requests, responses and errors, which are
+//! - [`Database`]: the trait through which a front end reads and writes items.
+//! - [`Catalog`]: the trait for tables and other metadata.
+//! - `requests`, `archive`, `transactions`, `error`: the requests, responses and errors, which are
 //!   exported here.
 //! - [`tables`], [`table_settings`]: table descriptions and table changes.
 //! - [`backups`]: the trait for backups, restores, exports and imports.
 //! - [`change_log`]: the records and consumers of a partition's change log, which streams read.
 //! - [`regions`]: the replicas and conflicts of global tables.
-//! - [`global_tables`]: the part of the database that involves other regions.
+//! - [`global_tables`]: the part of the catalog that involves other regions.
 //! - [`leaderless`]: the settings, quorums and causal contexts of leaderless tables.
 //! - [`vectors`]: the pages of a vector search, and the merging of their results.
 //! - [`proxy`]: what the front ends need in a proxy of the cache tier.
@@ -25,6 +26,7 @@
 mod archive;
 pub mod backups;
 pub mod capacity;
+mod catalog;
 pub mod change_log;
 pub mod counts;
 mod database;
@@ -43,6 +45,7 @@ mod transactions;
 pub mod vectors;
 
 pub use archive::{ArchiveRequest, Uploaded};
+pub use catalog::Catalog;
 pub use database::Database;
 pub use error::{Error, ThrottleReason};
 pub use requests::*;

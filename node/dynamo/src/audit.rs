@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use super::auth::Principal;
 use super::error::Error;
 use super::input;
-use super::operations::{Operation, Permissions};
+use super::operations::{OperationKind, Permissions};
 
 /// The audit record of an authenticated request. It is written on drop, so that a client cannot
 /// avoid it by disconnecting while its operation runs.
@@ -17,7 +17,7 @@ pub struct Entry<'a> {
     log: &'a Log,
     request: Request<'a>,
     principal: &'a Principal,
-    operation: Operation,
+    operation: OperationKind,
     resources: [Option<String>; 2],
     outcome: &'static str,
     denial: Option<String>,
@@ -28,7 +28,7 @@ impl<'a> Entry<'a> {
         log: &'a Log,
         request: Request<'a>,
         principal: &'a Principal,
-        operation: Operation,
+        operation: OperationKind,
     ) -> Self {
         Entry {
             log,
@@ -95,7 +95,7 @@ fn forwarded_denial(body: &[u8]) -> Option<String> {
 }
 
 /// Returns the resource of an operation, and its target or source.
-pub(crate) fn resources(operation: Operation, body: &[u8]) -> [Option<String>; 2] {
+pub(crate) fn resources(operation: OperationKind, body: &[u8]) -> [Option<String>; 2] {
     // An operation also runs if its body has a lone surrogate, or invalid UTF-8 in an unknown
     // member. Neither may hide the resource, whose name is ASCII.
     let mut repaired = input::replace_lone_surrogates(body);
@@ -108,7 +108,7 @@ pub(crate) fn resources(operation: Operation, body: &[u8]) -> [Option<String>; 2
     let body = repaired.as_deref().unwrap_or(body);
     if matches!(
         operation,
-        Operation::BatchWriteItem | Operation::TransactWriteItems
+        OperationKind::BatchWriteItem | OperationKind::TransactWriteItems
     ) {
         return [written_tables(operation, body), None];
     }
@@ -118,19 +118,19 @@ pub(crate) fn resources(operation: Operation, body: &[u8]) -> [Option<String>; 2
 
 /// Returns the members that name the resource of a management operation, and those that name its
 /// target or source. Only the operation's own members count, so that a decoy cannot be logged.
-fn resource_members(operation: Operation) -> [&'static [&'static str]; 2] {
+fn resource_members(operation: OperationKind) -> [&'static [&'static str]; 2] {
     match operation {
-        Operation::TagResource
-        | Operation::UntagResource
-        | Operation::PutResourcePolicy
-        | Operation::DeleteResourcePolicy => [&["ResourceArn"], &[]],
-        Operation::DeleteBackup => [&["BackupArn"], &[]],
-        Operation::RestoreTableFromBackup => [&["BackupArn"], &["TargetTableName"]],
-        Operation::RestoreTableToPointInTime => {
+        OperationKind::TagResource
+        | OperationKind::UntagResource
+        | OperationKind::PutResourcePolicy
+        | OperationKind::DeleteResourcePolicy => [&["ResourceArn"], &[]],
+        OperationKind::DeleteBackup => [&["BackupArn"], &[]],
+        OperationKind::RestoreTableFromBackup => [&["BackupArn"], &["TargetTableName"]],
+        OperationKind::RestoreTableToPointInTime => {
             [&["SourceTableArn", "SourceTableName"], &["TargetTableName"]]
         }
-        Operation::ExportTableToPointInTime => [&["TableArn"], &["S3Bucket"]],
-        Operation::ImportTable => [
+        OperationKind::ExportTableToPointInTime => [&["TableArn"], &["S3Bucket"]],
+        OperationKind::ImportTable => [
             &["TableCreationParameters.TableName"],
             &["S3BucketSource.S3Bucket"],
         ],
@@ -139,10 +139,10 @@ fn resource_members(operation: Operation) -> [&'static [&'static str]; 2] {
 }
 
 /// Returns the tables of a batch or a transaction, separated by commas.
-fn written_tables(operation: Operation, body: &[u8]) -> Option<String> {
+fn written_tables(operation: OperationKind, body: &[u8]) -> Option<String> {
     type Members<'j> = BTreeMap<String, &'j RawValue>;
     let mut members: Members<'_> = serde_json::from_slice(body).ok()?;
-    let tables: BTreeSet<String> = if operation == Operation::BatchWriteItem {
+    let tables: BTreeSet<String> = if operation == OperationKind::BatchWriteItem {
         let tables = serde_json::from_str::<Members<'_>>(members.remove("RequestItems")?.get());
         tables.ok()?.into_keys().collect()
     } else {
@@ -187,8 +187,8 @@ mod tests {
         let transaction = r#"{"TransactItems": [{"Put": {"TableName": "b"}},
             {"Delete": {"TableName": "a"}}, {"Update": {"TableName": "b"}}]}"#;
         for (operation, body) in [
-            (Operation::BatchWriteItem, batch),
-            (Operation::TransactWriteItems, transaction),
+            (OperationKind::BatchWriteItem, batch),
+            (OperationKind::TransactWriteItems, transaction),
         ] {
             let [tables, _] = resources(operation, body.as_bytes());
             assert_eq!(tables.as_deref(), Some("a,b"));
@@ -204,7 +204,7 @@ mod tests {
         ];
         for member in members {
             let body = [&b"{"[..], member, &br#", "TableName": "rides"}"#[..]].concat();
-            let found = resources(Operation::DeleteTable, &body);
+            let found = resources(OperationKind::DeleteTable, &body);
             assert_eq!(found, [Some("rides".to_owned()), None], "{member:?}");
         }
     }

@@ -7,22 +7,22 @@ use std::time::Instant;
 use kv_access::audit::{self, Reason, Record};
 use kv_access::{Access, Role};
 use kv_api::{Caller, Database};
-use kv_frontend::Reservation;
+use kv_frontend::RequestMemory;
 
-use crate::operations::{Context, Operation, Permissions, run_admitted};
+use crate::operations::{OperationContext, OperationKind, Permissions, run_admitted};
 use crate::{DEFAULT_REGION, Error};
 
 /// Runs an operation as the root of the caller's account, and returns the status and the body that
 /// HTTP would. It resizes `memory` to what it needs.
 pub async fn run_as_root(
     database: &Arc<dyn Database>,
-    operation: Operation,
+    operation: OperationKind,
     caller: Caller,
     deadline: Instant,
-    memory: &Arc<Reservation>,
+    memory: &Arc<RequestMemory>,
     body: &[u8],
 ) -> (u16, Vec<u8>) {
-    let context = Context {
+    let context = OperationContext {
         database,
         operation,
         caller,
@@ -42,7 +42,7 @@ pub async fn run_as_root(
 }
 
 fn own_region(database: &dyn Database) -> String {
-    let own = database.global_tables().regions().own;
+    let own = database.catalog().global_tables().regions().own;
     if own.is_empty() {
         DEFAULT_REGION.to_owned()
     } else {
@@ -62,14 +62,14 @@ fn response(result: Result<(), Error>, mut out: Vec<u8>) -> (u16, Vec<u8>) {
 /// A request of the web console. Resource policies and capacity limits apply to it.
 #[derive(Debug)]
 pub struct ConsoleCall {
-    pub operation: Operation,
+    pub operation: OperationKind,
     /// Its `trace` is the request ID in the audit log.
     pub caller: Caller,
     pub role: Role,
     /// The remote address of the connection over which the request arrived.
     pub client: SocketAddr,
     pub deadline: Instant,
-    pub memory: Arc<Reservation>,
+    pub memory: Arc<RequestMemory>,
 }
 
 impl ConsoleCall {
@@ -87,7 +87,7 @@ impl ConsoleCall {
             Some((_, region)) => region.to_owned(),
             None => own_region(&**database),
         };
-        let context = Context {
+        let context = OperationContext {
             database,
             operation,
             caller: self.caller.clone(),

@@ -12,7 +12,7 @@ use http::HeaderName;
 use http::header::{self, HeaderMap};
 
 use super::error::Error;
-use kv_frontend::Reservation;
+use kv_frontend::RequestMemory;
 
 /// The number of bytes to decompress before yielding to other tasks. This takes less than 1 ms.
 const STEP_BYTES: usize = 256 << 10;
@@ -39,7 +39,7 @@ pub fn is_compressed(headers: &HeaderMap) -> bool {
 pub async fn inflate(
     headers: &HeaderMap,
     body: &[u8],
-    memory: &Reservation,
+    memory: &RequestMemory,
     bytes_max: usize,
 ) -> Result<Vec<u8>, Error> {
     if !encoding(headers).eq_ignore_ascii_case("gzip") {

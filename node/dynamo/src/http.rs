@@ -23,7 +23,7 @@ use kv_api::{Caller, Database, RequestClass};
 use super::audit::Entry;
 use super::auth::{self, Principal, Service};
 use super::error::Error;
-use super::operations::{Context, Operation, Permissions, relay, run_admitted};
+use super::operations::{OperationContext, OperationKind, Permissions, relay, run_admitted};
 use super::{Metrics, Server, cors, gzip, input, request_id, sts};
 use kv_frontend::Client;
 use kv_frontend::body::{self, Body};
@@ -104,7 +104,7 @@ async fn route(
     client: &Arc<Client>,
     parts: &Parts,
     body: Body,
-    id: &request_id::RequestId,
+    id: &request_id::ApiRequestId,
 ) -> Response<Full<Bytes>> {
     match parts.method {
         Method::OPTIONS if parts.headers.contains_key(header::ORIGIN) => preflight(&parts.headers),
@@ -149,7 +149,7 @@ async fn post(
     client: &Arc<Client>,
     parts: &Parts,
     body: Body,
-    id: &request_id::RequestId,
+    id: &request_id::ApiRequestId,
 ) -> Response<Full<Bytes>> {
     let content_type = media_type(&parts.headers);
     let response_type = if content_type == JSON_1_0_TYPE {
@@ -169,7 +169,7 @@ async fn post(
         .get(TARGET)
         .map(HeaderValue::as_bytes)
         .unwrap_or_default();
-    let operation = Operation::of_target(target);
+    let operation = OperationKind::of_target(target);
     let mut out = Vec::with_capacity(RESPONSE_BUFFER_BYTES);
     let known = operation.as_ref().ok().copied();
     let session = server.config.proxy.clone().map(|proxy| proxy.session());
@@ -188,7 +188,7 @@ async fn post(
         }
     }
     // A response can be replaced with a throttling error only if the request has changed nothing.
-    let may_throttle = result.is_ok() && known.is_some_and(Operation::only_reads_items);
+    let may_throttle = result.is_ok() && known.is_some_and(OperationKind::only_reads_items);
     let status = match result {
         Ok(()) => StatusCode::OK,
         Err(error) => {
@@ -238,9 +238,9 @@ async fn serve(
     client: &Client,
     parts: &Parts,
     body: Body,
-    operation: Result<Operation, Error>,
+    operation: Result<OperationKind, Error>,
     started: Instant,
-    id: &request_id::RequestId,
+    id: &request_id::ApiRequestId,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let sent = &*body.bytes;
@@ -302,11 +302,11 @@ fn authenticate(
 /// An authenticated request.
 struct Call<'a> {
     database: &'a Arc<dyn Database>,
-    operation: Operation,
+    operation: OperationKind,
     principal: &'a Principal,
     permissions: &'a Permissions,
     started: Instant,
-    id: &'a request_id::RequestId,
+    id: &'a request_id::ApiRequestId,
 }
 
 /// Runs the operation of an authenticated request, and writes the response to `out`.
@@ -338,7 +338,7 @@ async fn execute(
     } else {
         sent
     };
-    let context = Context {
+    let context = OperationContext {
         database,
         operation,
         permissions,

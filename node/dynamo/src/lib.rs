@@ -12,7 +12,8 @@
 //! - [`exponents`]: the short form of numbers in very large responses.
 //! - `direct`: the calls of the operator and the web console, which have no signature.
 //! - `audit`: what the audit log records about a request.
-//! - [`requests`]: the typed requests that HTTP, gRPC and PartiQL share. See [`Context::call`].
+//! - [`requests`]: the typed requests that HTTP, gRPC and PartiQL share. See
+//!   [`OperationContext::call`].
 //! - `input`, `values`, `keys`: decoding and validation of request bodies.
 //! - `expressions`, `legacy`, `partiql`: expressions, the legacy parameters, and PartiQL.
 //! - `operations`: the implementation of each operation.
@@ -74,11 +75,11 @@ use kv_frontend::{Limits, Listener, Timeouts};
 pub use memory::ItemWriter;
 pub use metrics::{LATENCY_BOUNDS, Metrics, Totals};
 pub use operations::{
-    BatchGetOutput, BatchWriteOutput, Change, Context, Execute, GetOutput, Operation, PageOutput,
-    TransactGetOutput, TransactWriteOutput, WriteOutput, check_update_item,
+    BatchGetOutput, BatchWriteOutput, Change, Execute, GetOutput, OperationContext, OperationKind,
+    PageOutput, TransactGetOutput, TransactWriteOutput, WriteOutput,
 };
 pub use operations::{ListConflicts, Permissions, run_forwarded, run_relayed};
-pub use request_id::{Ids, RequestId};
+pub use request_id::{ApiRequestId, Ids};
 
 /// The account ID of requests and access keys that do not specify one.
 pub const DEFAULT_ACCOUNT: &str = "000000000000";

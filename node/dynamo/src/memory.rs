@@ -4,14 +4,14 @@
 //! checks it against the allocator. A typed request is estimated as its JSON would be.
 
 use bytes::Bytes;
-use kv_frontend::{Reservation, budget};
+use kv_frontend::{RequestMemory, budget};
 use kv_model::json::Checked;
 use kv_model::value::{AttributeValue, Item};
 use memchr::memchr2;
 
 use super::error::Error;
 use super::input::Values;
-use super::operations::Operation;
+use super::operations::OperationKind;
 use super::{exponents, output};
 
 /// The request's future, its headers and a small response, in bytes.
@@ -88,7 +88,7 @@ impl Member {
 
 /// Returns an upper bound of the memory that an operation keeps for `body`, in bytes. The body need
 /// not be valid JSON.
-pub fn estimate(operation: Operation, body: &[u8]) -> usize {
+pub fn estimate(operation: OperationKind, body: &[u8]) -> usize {
     let copies = if operation.is_partiql() {
         STATEMENT_COPIES
     } else {
@@ -235,7 +235,7 @@ impl From<budget::Error> for Error {
 /// Writes items into a response and reserves memory as the response grows. After an error, it
 /// writes nothing more; [`ItemWriter::finish`] returns the error.
 pub struct ItemWriter<'r> {
-    memory: &'r Reservation,
+    memory: &'r RequestMemory,
     result: Result<(), Error>,
     /// Where the first item begins.
     start: Option<usize>,
@@ -245,7 +245,7 @@ pub struct ItemWriter<'r> {
 }
 
 impl<'r> ItemWriter<'r> {
-    pub fn new(memory: &'r Reservation) -> Self {
+    pub fn new(memory: &'r RequestMemory) -> Self {
         ItemWriter {
             memory,
             result: Ok(()),
@@ -256,7 +256,7 @@ impl<'r> ItemWriter<'r> {
     }
 
     /// Returns a writer for a response that is not JSON.
-    pub fn binary(memory: &'r Reservation) -> Self {
+    pub fn binary(memory: &'r RequestMemory) -> Self {
         ItemWriter {
             is_json: false,
             ..ItemWriter::new(memory)
@@ -270,10 +270,7 @@ impl<'r> ItemWriter<'r> {
 
     /// Appends the JSON of an encoded item.
     pub fn item(&mut self, encoded: &[u8], out: &mut Vec<u8>) {
-        self.write(encoded.len(), out, |out| {
-            output::item(encoded, out);
-            Ok(())
-        });
+        self.write(encoded.len(), out, |out| output::item(encoded, out));
     }
 
     /// Calls `write`, which appends the response for about `bytes` of stored data.
@@ -352,7 +349,7 @@ mod tests {
     use super::*;
 
     fn structure_bytes(body: &str) -> usize {
-        estimate(Operation::Scan, body.as_bytes()) - REQUEST_BYTES - COPIES * body.len()
+        estimate(OperationKind::Scan, body.as_bytes()) - REQUEST_BYTES - COPIES * body.len()
     }
 
     #[test]

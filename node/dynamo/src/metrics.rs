@@ -14,7 +14,7 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::{Registry, Unit};
 use thread_local::ThreadLocal;
 
-use super::operations::Operation;
+use super::operations::OperationKind;
 
 /// The upper bounds of the latency buckets, in seconds.
 pub const LATENCY_BOUNDS: [f64; 14] = [
@@ -82,7 +82,7 @@ struct ErrorLabels {
 /// Handles for all API metrics. They are cheap to use from any task.
 #[derive(Debug)]
 pub struct Metrics {
-    /// Indexed by [`Operation`], which avoids a label lookup per request.
+    /// Indexed by [`OperationKind`], which avoids a label lookup per request.
     operations: Vec<(Counter, Latencies)>,
     errors: Family<ErrorLabels, Counter>,
     pub connections: Gauge,
@@ -116,7 +116,7 @@ impl Totals {
         for api in apis {
             totals.throttled += api.throttled.get();
             totals.failed += api.failed.get();
-            for (operation, (_, latencies)) in Operation::ALL.iter().zip(&api.operations) {
+            for (operation, (_, latencies)) in OperationKind::ALL.iter().zip(&api.operations) {
                 let buckets = match operation.role() {
                     Role::ReadOnly if operation.only_reads_items() => &mut totals.reads,
                     Role::ReadWrite => &mut totals.writes,
@@ -208,7 +208,7 @@ impl Metrics {
             format!("{api} requests in progress"),
             in_flight.clone(),
         );
-        let operations = Operation::ALL
+        let operations = OperationKind::ALL
             .iter()
             .map(|operation| {
                 let label = OperationLabel {
@@ -239,7 +239,7 @@ impl Metrics {
     }
 
     /// Records a completed request and its latency.
-    pub fn served(&self, operation: Operation, elapsed: Duration) {
+    pub fn served(&self, operation: OperationKind, elapsed: Duration) {
         if let Some((count, latency)) = self.operations.get(operation as usize) {
             count.inc();
             latency.observe(elapsed);
@@ -247,8 +247,8 @@ impl Metrics {
     }
 
     /// Counts an error. `operation` is `None` if the request did not name a known operation.
-    pub fn failed(&self, operation: Option<Operation>, error: &'static str) {
-        let operation = operation.map_or("none", Operation::name);
+    pub fn failed(&self, operation: Option<OperationKind>, error: &'static str) {
+        let operation = operation.map_or("none", OperationKind::name);
         match error {
             "ThrottlingException" | "ProvisionedThroughputExceededException" => {
                 _ = self.throttled.inc()

@@ -16,7 +16,7 @@ pub struct Ids {
 
 /// The ID of a request.
 #[derive(Clone, Copy, Debug)]
-pub struct RequestId([u8; LENGTH]);
+pub struct ApiRequestId([u8; LENGTH]);
 
 impl Ids {
     pub fn new() -> Self {
@@ -27,7 +27,7 @@ impl Ids {
         }
     }
 
-    pub fn next(&self) -> RequestId {
+    pub fn next(&self) -> ApiRequestId {
         let count = self.count.fetch_add(1, Ordering::Relaxed);
         let mut state = self.seed[0] ^ count.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut id = [0; LENGTH];
@@ -40,7 +40,7 @@ impl Ids {
                 bits >>= 5;
             }
         }
-        RequestId(id)
+        ApiRequestId(id)
     }
 }
 
@@ -50,7 +50,7 @@ impl Default for Ids {
     }
 }
 
-impl RequestId {
+impl ApiRequestId {
     pub fn as_str(&self) -> &str {
         // The ID contains only ASCII letters and digits.
         std::str::from_utf8(&self.0).unwrap_or_default()

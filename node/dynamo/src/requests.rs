@@ -1,5 +1,5 @@
 //! The typed requests of the item operations. HTTP deserializes them from JSON. gRPC and PartiQL
-//! build them directly, and [`Context::call`](crate::Context::call) runs them.
+//! build them directly, and [`OperationContext::call`](crate::OperationContext::call) runs them.
 //!
 //! The fields are the members of DynamoDB's API reference, and are not yet validated. A required
 //! member is an `Option` if a caller can omit it. Legacy parameters exist only as JSON.

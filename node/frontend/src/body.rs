@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::Client;
 use super::client::STREAM_BYTES;
-use super::pool::{Charge, PROGRESS_BYTES};
+use super::pool::{PROGRESS_BYTES, PoolCharge};
 
 /// The memory of a header beside its name and value, in bytes.
 const HEADER_BYTES: usize = 128;
@@ -39,7 +39,7 @@ pub enum Error {
 pub struct Body {
     pub bytes: Bytes,
     /// Drop this once the request's reservation covers the body.
-    pub charge: Option<Charge>,
+    pub charge: Option<PoolCharge>,
 }
 
 /// Reads a body of at most `bytes_max` within `timeout`.
@@ -88,7 +88,7 @@ async fn read_rest(
     mut data: Bytes,
     mut body: Incoming,
     bytes_max: usize,
-    mut charge: Charge,
+    mut charge: PoolCharge,
 ) -> Result<Body, Error> {
     let mut whole = Vec::new();
     loop {

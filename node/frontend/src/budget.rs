@@ -64,14 +64,14 @@ impl Budget {
 
 /// The memory of one request. It is released when this value is dropped.
 #[derive(Debug)]
-pub struct Reservation {
+pub struct RequestMemory {
     budget: Arc<Budget>,
     bytes: AtomicUsize,
 }
 
-impl Reservation {
-    pub(super) fn new(budget: Arc<Budget>) -> Reservation {
-        Reservation {
+impl RequestMemory {
+    pub(super) fn new(budget: Arc<Budget>) -> RequestMemory {
+        RequestMemory {
             budget,
             bytes: AtomicUsize::new(0),
         }
@@ -134,7 +134,7 @@ impl Reservation {
     /// Grows or shrinks the reservation to `bytes`. It keeps what it has while it waits for more.
     ///
     /// # Errors
-    /// As [`Reservation::grow`].
+    /// As [`RequestMemory::grow`].
     pub async fn resize(&self, bytes: usize) -> Result<(), Error> {
         match bytes.checked_sub(self.bytes()) {
             Some(more) => self.grow(more).await,
@@ -152,7 +152,7 @@ impl Reservation {
     }
 }
 
-impl Drop for Reservation {
+impl Drop for RequestMemory {
     fn drop(&mut self) {
         self.shrink_to(0);
     }
@@ -166,9 +166,9 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn reservations<const N: usize>(bytes_max: usize) -> [Reservation; N] {
+    fn reservations<const N: usize>(bytes_max: usize) -> [RequestMemory; N] {
         let budget = Arc::new(Budget::new(bytes_max));
-        std::array::from_fn(|_| Reservation::new(budget.clone()))
+        std::array::from_fn(|_| RequestMemory::new(budget.clone()))
     }
 
     #[test]

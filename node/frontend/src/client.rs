@@ -11,8 +11,8 @@ use http::Version;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::pool::{Charge, Full, Lease};
-use super::{Limits, Reservation};
+use super::pool::{PoolCharge, PoolFull, PoolLease};
+use super::{Limits, RequestMemory};
 
 /// The most concurrent streams of an HTTP/2 connection.
 pub(super) const STREAMS_MAX: usize = 256;
@@ -52,21 +52,21 @@ pub struct Client {
 struct State {
     memory: Memory,
     /// The lease of the unsent responses of an authenticated connection, while there are any.
-    responses: Weak<Lease>,
+    responses: Weak<PoolLease>,
 }
 
 /// Where the memory of the connection itself comes from.
 #[derive(Debug)]
 enum Memory {
-    Evictable { charge: Charge, streams: usize },
-    Reserved { _reservation: Reservation },
+    Evictable { charge: PoolCharge, streams: usize },
+    Reserved { _reservation: RequestMemory },
 }
 
 impl Client {
     /// Admits a new connection, and evicts the oldest unauthenticated ones if necessary.
-    pub(super) fn new(limits: Arc<Limits>, address: SocketAddr) -> Result<Client, Full> {
+    pub(super) fn new(limits: Arc<Limits>, address: SocketAddr) -> Result<Client, PoolFull> {
         let evicted = CancellationToken::new();
-        let mut charge = Charge::new(limits.unauthenticated.lease(evicted.clone()));
+        let mut charge = PoolCharge::new(limits.unauthenticated.lease(evicted.clone()));
         // If file descriptors are scarce, a higher charge limits the number of connections.
         let share = limits.sizes.unauthenticated_bytes / limits.sizes.connections;
         charge.force_grow(UNAUTHENTICATED_BYTES.max(share))?;
@@ -99,7 +99,7 @@ impl Client {
     }
 
     /// Records that the connection begins a TLS handshake, and charges it for the session.
-    pub(super) fn begin_tls(&self) -> Result<(), Full> {
+    pub(super) fn begin_tls(&self) -> Result<(), PoolFull> {
         self.is_encrypted.store(true, Ordering::Relaxed);
         match &mut self.state.lock().memory {
             Memory::Evictable { charge, .. } => charge.force_grow(TLS_BYTES),
@@ -126,7 +126,7 @@ impl Client {
         };
         let bytes = bytes + if self.is_encrypted() { TLS_BYTES } else { 0 };
         let share = self.limits.sizes.connections_bytes / self.limits.sizes.connections;
-        let reservation = Reservation::new(self.limits.connections.clone());
+        let reservation = RequestMemory::new(self.limits.connections.clone());
         if reservation.try_grow(bytes.max(share)).is_ok() {
             self.is_protected.store(true, Ordering::Relaxed);
             self.state.lock().memory = Memory::Reserved {
@@ -152,16 +152,16 @@ impl Client {
     }
 
     /// Returns an empty charge for a request body, and the token that ends the upload.
-    pub(super) fn upload(&self) -> (Charge, CancellationToken) {
+    pub(super) fn upload(&self) -> (PoolCharge, CancellationToken) {
         if let Some(lease) = self.unauthenticated_lease() {
-            return (Charge::new(lease), self.evicted.clone());
+            return (PoolCharge::new(lease), self.evicted.clone());
         }
         let evicted = CancellationToken::new();
         let lease = self.limits.transfers.lease(evicted.clone());
-        (Charge::new(lease), evicted)
+        (PoolCharge::new(lease), evicted)
     }
 
-    fn unauthenticated_lease(&self) -> Option<Arc<Lease>> {
+    fn unauthenticated_lease(&self) -> Option<Arc<PoolLease>> {
         match &self.state.lock().memory {
             Memory::Evictable { charge, .. } if !self.is_authenticated() => {
                 Some(charge.lease.clone())
@@ -171,8 +171,8 @@ impl Client {
     }
 
     /// Returns an empty charge for a response. Its eviction closes the connection.
-    pub fn response_charge(&self) -> Charge {
-        Charge::new(self.unauthenticated_lease().unwrap_or_else(|| {
+    pub fn response_charge(&self) -> PoolCharge {
+        PoolCharge::new(self.unauthenticated_lease().unwrap_or_else(|| {
             let mut state = self.state.lock();
             state.responses.upgrade().unwrap_or_else(|| {
                 let lease = self.limits.transfers.lease(self.evicted.clone());
@@ -185,20 +185,20 @@ impl Client {
     /// Returns `response` as bytes that are charged until they have been sent.
     ///
     /// # Errors
-    /// [`Full`] if there is no memory. The caller should send a throttling error instead.
-    pub fn try_hold(self: &Arc<Self>, response: Bytes) -> Result<Bytes, Full> {
-        self.charge(response, Charge::try_grow)
+    /// [`PoolFull`] if there is no memory. The caller should send a throttling error instead.
+    pub fn try_hold(self: &Arc<Self>, response: Bytes) -> Result<Bytes, PoolFull> {
+        self.charge(response, PoolCharge::try_grow)
     }
 
     /// Like [`Client::try_hold`], for a response that cannot be withdrawn, such as that of a write.
     /// If even evictions cannot free enough memory, the connection is closed.
     pub fn hold(self: &Arc<Self>, response: Bytes) -> Bytes {
         let grow = if self.is_authenticated() {
-            Charge::force_grow
+            PoolCharge::force_grow
         } else {
-            Charge::try_grow
+            PoolCharge::try_grow
         };
-        self.charge(response, grow).unwrap_or_else(|Full| {
+        self.charge(response, grow).unwrap_or_else(|PoolFull| {
             self.evicted.cancel();
             Bytes::new()
         })
@@ -207,8 +207,8 @@ impl Client {
     fn charge(
         self: &Arc<Self>,
         response: Bytes,
-        grow: fn(&mut Charge, usize) -> Result<(), Full>,
-    ) -> Result<Bytes, Full> {
+        grow: fn(&mut PoolCharge, usize) -> Result<(), PoolFull>,
+    ) -> Result<Bytes, PoolFull> {
         let bytes = response.len();
         let before = self.unsent_bytes.fetch_add(bytes, Ordering::Relaxed);
         let mut unsent = Unsent {
@@ -238,7 +238,7 @@ impl Client {
 struct Unsent {
     response: Bytes,
     client: Arc<Client>,
-    charge: Option<Charge>,
+    charge: Option<PoolCharge>,
 }
 
 impl AsRef<[u8]> for Unsent {

@@ -37,12 +37,12 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use budget::Budget;
-pub use budget::{REQUEST_BYTES_MAX, Reservation};
+pub use budget::{REQUEST_BYTES_MAX, RequestMemory};
 pub use client::Client;
 pub use connection::Timeouts;
 pub use listener::Listener;
 use pool::Pool;
-pub use pool::{Charge, Full};
+pub use pool::{PoolCharge, PoolFull};
 
 const MIB: usize = 1 << 20;
 
@@ -111,8 +111,8 @@ impl Limits {
     }
 
     /// Returns an empty reservation for one request.
-    pub fn reserve(&self) -> Arc<Reservation> {
-        Arc::new(Reservation::new(self.requests.clone()))
+    pub fn reserve(&self) -> Arc<RequestMemory> {
+        Arc::new(RequestMemory::new(self.requests.clone()))
     }
 
     /// Registers the metrics `client_memory_bytes`, `client_memory_limit_bytes` and

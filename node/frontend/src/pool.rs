@@ -14,12 +14,12 @@ use tokio_util::sync::CancellationToken;
 const SMALL_BYTES: usize = 160 << 10;
 /// A holder is stalled if it has not transferred [`PROGRESS_BYTES`] for this long.
 const STALL_TIME: Duration = Duration::from_secs(1);
-/// A holder calls [`Lease::note_progress`] each time it has transferred this much.
+/// A holder calls [`PoolLease::note_progress`] each time it has transferred this much.
 pub(super) const PROGRESS_BYTES: usize = 64 << 10;
 
 /// The pool is full of holders that make progress, or the lease has been evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Full;
+pub struct PoolFull;
 
 #[derive(Debug)]
 pub(super) struct Pool {
@@ -58,7 +58,7 @@ impl Pool {
     }
 
     /// Returns an empty lease. The pool cancels `evicted` to make the holder free its memory.
-    pub fn lease(self: &Arc<Self>, evicted: CancellationToken) -> Arc<Lease> {
+    pub fn lease(self: &Arc<Self>, evicted: CancellationToken) -> Arc<PoolLease> {
         let mut holders = self.holders.lock();
         holders.last_id += 1;
         let id = holders.last_id;
@@ -69,7 +69,7 @@ impl Pool {
         };
         holders.by_id.insert(id, holder);
         let pool = self.clone();
-        Arc::new(Lease { pool, id })
+        Arc::new(PoolLease { pool, id })
     }
 
     /// Whether evicted holders are slow to free their memory. On a busy node their tasks may wait
@@ -95,17 +95,17 @@ impl Pool {
 
 /// The memory of one connection or one upload. It is evicted as a whole.
 #[derive(Debug)]
-pub(super) struct Lease {
+pub(super) struct PoolLease {
     pool: Arc<Pool>,
     id: u64,
 }
 
-impl Lease {
+impl PoolLease {
     /// Adds `bytes`. A small or `urgent` lease may evict any other; a large one only stalled ones.
-    fn grow(&self, bytes: usize, urgent: bool) -> Result<(), Full> {
+    fn grow(&self, bytes: usize, urgent: bool) -> Result<(), PoolFull> {
         let pool = &self.pool;
         let mut holders = pool.holders.lock();
-        let grown = holders.by_id.get(&self.id).ok_or(Full)?.bytes + bytes;
+        let grown = holders.by_id.get(&self.id).ok_or(PoolFull)?.bytes + bytes;
         let may_evict_any = urgent || grown <= SMALL_BYTES;
         let limit = if may_evict_any {
             pool.bytes_max
@@ -113,17 +113,17 @@ impl Lease {
             pool.bytes_max - pool.bytes_max / 4
         };
         if grown > limit || !may_evict_any && pool.has_backlog(&holders) {
-            return Err(Full);
+            return Err(PoolFull);
         }
         while pool.used.get() as usize + bytes > limit {
             let now = Instant::now();
             let victim = holders.by_id.iter().find(|(id, holder)| {
                 **id != self.id && (may_evict_any || now >= holder.last_progress + STALL_TIME)
             });
-            let victim = *victim.ok_or(Full)?.0;
+            let victim = *victim.ok_or(PoolFull)?.0;
             pool.evict(&mut holders, victim);
         }
-        holders.by_id.get_mut(&self.id).ok_or(Full)?.bytes = grown;
+        holders.by_id.get_mut(&self.id).ok_or(PoolFull)?.bytes = grown;
         pool.used.inc_by(bytes as i64);
         Ok(())
     }
@@ -147,7 +147,7 @@ impl Lease {
     }
 }
 
-impl Drop for Lease {
+impl Drop for PoolLease {
     fn drop(&mut self) {
         // Each charge keeps its lease alive, so the lease is empty.
         let mut holders = self.pool.holders.lock();
@@ -158,25 +158,25 @@ impl Drop for Lease {
 
 /// A part of a lease. It is released when this value is dropped.
 #[derive(Debug)]
-pub struct Charge {
-    pub(super) lease: Arc<Lease>,
+pub struct PoolCharge {
+    pub(super) lease: Arc<PoolLease>,
     bytes: usize,
 }
 
-impl Charge {
-    pub(super) fn new(lease: Arc<Lease>) -> Charge {
-        Charge { lease, bytes: 0 }
+impl PoolCharge {
+    pub(super) fn new(lease: Arc<PoolLease>) -> PoolCharge {
+        PoolCharge { lease, bytes: 0 }
     }
 
     /// Adds memory for work that can be rejected.
-    pub fn try_grow(&mut self, bytes: usize) -> Result<(), Full> {
+    pub fn try_grow(&mut self, bytes: usize) -> Result<(), PoolFull> {
         self.lease.grow(bytes, false)?;
         self.bytes += bytes;
         Ok(())
     }
 
     /// Adds memory for work that can no longer be rejected, even at the cost of active holders.
-    pub fn force_grow(&mut self, bytes: usize) -> Result<(), Full> {
+    pub fn force_grow(&mut self, bytes: usize) -> Result<(), PoolFull> {
         self.lease.grow(bytes, true)?;
         self.bytes += bytes;
         Ok(())
@@ -188,7 +188,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for PoolCharge {
     fn drop(&mut self) {
         self.lease.shrink(self.bytes);
     }
@@ -200,9 +200,9 @@ mod tests {
 
     const UNIT: usize = SMALL_BYTES;
 
-    fn holder(pool: &Arc<Pool>, bytes: usize) -> Result<(Charge, CancellationToken), Full> {
+    fn holder(pool: &Arc<Pool>, bytes: usize) -> Result<(PoolCharge, CancellationToken), PoolFull> {
         let evicted = CancellationToken::new();
-        let mut charge = Charge::new(pool.lease(evicted.clone()));
+        let mut charge = PoolCharge::new(pool.lease(evicted.clone()));
         charge.try_grow(bytes).map(|()| (charge, evicted))
     }
 
@@ -212,7 +212,7 @@ mod tests {
         let mut all: Vec<_> = (0..5).map(|_| holder(&pool, UNIT).unwrap()).collect();
         let evicted: Vec<bool> = all.iter().map(|(_, token)| token.is_cancelled()).collect();
         assert_eq!(evicted, [true, true, false, false, false]);
-        assert_eq!(all[0].0.try_grow(1), Err(Full));
+        assert_eq!(all[0].0.try_grow(1), Err(PoolFull));
         assert!(pool.is_backlogged());
         drop(all);
         assert!(!pool.is_backlogged());

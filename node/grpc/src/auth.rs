@@ -41,7 +41,7 @@ const SKEW_MAX: u64 = 5 * 60;
 
 type Digest = [u8; 32];
 
-/// The authenticated caller. The router adds it to the extensions of each request.
+/// The authenticated caller. The gate adds it to the extensions of each request.
 #[derive(Clone, Debug)]
 pub(super) struct Principal {
     /// The name in resource policies. Without access keys, it is the claimed access key ID.

@@ -1,12 +1,12 @@
 //! The native client API: `ringkv.kv.v1` over gRPC.
 //!
 //! ```text
-//!  connection ─► router ─► tonic ─► service ─► request ─► Context::call ─► Database
+//!  connection ─► gate ─► tonic ─► service ─► request ─► OperationContext::call ─► Database
 //!                                                                  │
 //!           message or status ◄─────── reply, status ◄─────────────┘
 //! ```
 //!
-//! - `router`, `auth`, `memory`: authenticate a call and reserve its memory before it is decoded.
+//! - `gate`, `auth`, `memory`: authenticate a call and reserve its memory before it is decoded.
 //! - `service`: the gRPC methods, with their concurrency limit and deadlines.
 //! - `request`, `reply`, `values`: convert between protobuf messages and typed operations.
 //! - `status`: converts errors to gRPC statuses.
@@ -15,10 +15,10 @@
 //! so both APIs share all validation and cannot diverge.
 
 mod auth;
+mod gate;
 mod memory;
 mod reply;
 mod request;
-mod router;
 mod service;
 mod status;
 mod values;
@@ -34,11 +34,11 @@ use tonic::service::Routes;
 
 use auth::Authority;
 pub use auth::{SCHEME, authorization};
+use gate::Gate;
 use kv_access::{Access, Protocol};
 use kv_api::Database;
 use kv_dynamo::{DEFAULT_ACCOUNT, Metrics, WallClock};
 use kv_frontend::{Limits, Listener, Timeouts};
-use router::Router;
 pub use values::{parse_item, serialize as serialize_item};
 
 /// The largest request message, in bytes.
@@ -136,7 +136,7 @@ pub async fn serve(
     let health_service = health_service.max_decoding_message_size(PUBLIC_MESSAGE_BYTES_MAX);
     let reflection = reflection.max_decoding_message_size(PUBLIC_MESSAGE_BYTES_MAX);
     let service = service::Service::new(database, &config, metrics.clone());
-    let router = Arc::new(Router {
+    let gate = Arc::new(Gate {
         kv: KvServer::new(service).max_decoding_message_size(MESSAGE_BYTES_MAX),
         public: Routes::new(health_service)
             .add_service(reflection)
@@ -147,7 +147,7 @@ pub async fn serve(
     });
     // Connections have no maximum age: when one ends, clients written with tonic fail the calls
     // that they have not sent yet.
-    let handle = move |client, request| router.clone().handle(client, request).map(Ok);
+    let handle = move |client, request| gate.clone().handle(client, request).map(Ok);
     listener.serve(shutdown, handle).await;
     Ok(())
 }

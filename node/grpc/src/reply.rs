@@ -11,7 +11,7 @@ use kv_dynamo::{
     BatchGetOutput, BatchWriteOutput, Change, Error, GetOutput, ItemWriter, PageOutput,
     TransactGetOutput, TransactWriteOutput, WriteOutput,
 };
-use kv_frontend::Reservation;
+use kv_frontend::RequestMemory;
 use kv_model::encoding::item;
 use kv_model::value;
 use kv_proto::kv::batch_write::Write;
@@ -24,7 +24,7 @@ use prost::Message as _;
 
 use super::values;
 
-pub(super) fn get(output: GetOutput, memory: &Reservation) -> Result<GetResponse, Error> {
+pub(super) fn get(output: GetOutput, memory: &RequestMemory) -> Result<GetResponse, Error> {
     let Causality { context, siblings } = output.causality.map(|it| *it).unwrap_or_default();
     let items = siblings.iter().filter_map(|it| it.item.as_ref());
     let mut items = serialize_all(output.item.iter().chain(items), memory)?.into_iter();
@@ -42,7 +42,7 @@ pub(super) fn get(output: GetOutput, memory: &Reservation) -> Result<GetResponse
 }
 
 /// The write has happened, so its response cannot be throttled and reserves no memory.
-pub(super) fn write(output: WriteOutput, _: &Reservation) -> Result<WriteResponse, Error> {
+pub(super) fn write(output: WriteOutput, _: &RequestMemory) -> Result<WriteResponse, Error> {
     let attributes = output.attributes.as_deref().map(decode).transpose()?;
     Ok(WriteResponse {
         attributes: attributes.as_ref().map(values::serialize),
@@ -51,7 +51,7 @@ pub(super) fn write(output: WriteOutput, _: &Reservation) -> Result<WriteRespons
     })
 }
 
-pub(super) fn page(output: PageOutput, memory: &Reservation) -> Result<Page, Error> {
+pub(super) fn page(output: PageOutput, memory: &RequestMemory) -> Result<Page, Error> {
     Ok(Page {
         items: serialize_all(output.items.iter().flatten(), memory)?,
         count: output.count,
@@ -66,7 +66,7 @@ pub(super) fn page(output: PageOutput, memory: &Reservation) -> Result<Page, Err
 pub(super) fn batch_reads(
     mut tables: Vec<BatchGetOutput>,
     mut sent: BTreeMap<String, Reads>,
-    memory: &Reservation,
+    memory: &RequestMemory,
 ) -> Result<BatchResponse, Error> {
     let (mut writer, mut out) = (ItemWriter::binary(memory), Vec::new());
     let mut ranges = vec![Vec::new(); tables.len()];
@@ -128,7 +128,7 @@ pub(super) fn batch_writes(
 
 pub(super) fn transact_write(
     output: TransactWriteOutput,
-    _: &Reservation,
+    _: &RequestMemory,
 ) -> Result<TransactWriteResponse, Error> {
     Ok(TransactWriteResponse {
         consumed: output.consumed.into_iter().map(consumed).collect(),
@@ -137,7 +137,7 @@ pub(super) fn transact_write(
 
 pub(super) fn transact_get(
     output: TransactGetOutput,
-    memory: &Reservation,
+    memory: &RequestMemory,
 ) -> Result<TransactGetResponse, Error> {
     let mut found = serialize_all(output.items.iter().flatten(), memory)?.into_iter();
     let result = |item: &Option<Bytes>| TransactGetResult {
@@ -151,7 +151,7 @@ pub(super) fn transact_get(
 
 pub(super) fn conflicts(
     output: Conflicts,
-    memory: &Reservation,
+    memory: &RequestMemory,
 ) -> Result<ListConflictsResponse, Error> {
     let items = output.latest.iter();
     let items = items.flat_map(|one| std::iter::once(&one.key).chain(&one.loser_item));
@@ -174,7 +174,7 @@ pub(super) fn conflicts(
 /// Serializes encoded items as `Item` messages, and reserves their memory.
 fn serialize_all<'i>(
     items: impl Iterator<Item = &'i Bytes>,
-    memory: &Reservation,
+    memory: &RequestMemory,
 ) -> Result<Vec<Bytes>, Error> {
     let (mut writer, mut out) = (ItemWriter::binary(memory), Vec::new());
     let ranges: Vec<_> = items
@@ -206,7 +206,7 @@ fn append(writer: &mut ItemWriter<'_>, encoded: &[u8], out: &mut Vec<u8>) -> Ran
 }
 
 fn decode(encoded: &[u8]) -> Result<value::Item, Error> {
-    item::decode(encoded).map_err(|error| Error::Internal(error.to_string()))
+    item::decode(encoded).map_err(|error| Error::undecodable("item", error))
 }
 
 fn message(item: &value::Item) -> Result<Item, Error> {

@@ -26,10 +26,12 @@ use super::auth::Principal;
 use super::status::{CallError, REQUEST_ID};
 use super::{Config, reply, request};
 use kv_api::Database;
-use kv_dynamo::{Context, Error, Execute, Ids, ListConflicts, Metrics, Operation, RequestId};
+use kv_dynamo::{
+    ApiRequestId, Error, Execute, Ids, ListConflicts, Metrics, OperationContext, OperationKind,
+};
 use kv_dynamo::{Permissions, check_transport};
 use kv_frontend::trace;
-use kv_frontend::{Charge, Client, Reservation};
+use kv_frontend::{Client, PoolCharge, RequestMemory};
 
 /// An extension of the response to a call that changes nothing.
 #[derive(Clone, Copy, Debug)]
@@ -55,13 +57,13 @@ struct Call {
     shared: Arc<Shared>,
     /// The call's own database, in a proxy.
     session: Option<Arc<dyn Database>>,
-    id: RequestId,
-    operation: Operation,
+    id: ApiRequestId,
+    operation: OperationKind,
     caller: Caller,
     /// The key that signed the call, if one is required.
     key: Option<Arc<Key>>,
     client: Arc<Client>,
-    memory: Arc<Reservation>,
+    memory: Arc<RequestMemory>,
     started: Instant,
     /// The client's `grpc-timeout`.
     timeout: Option<Duration>,
@@ -85,10 +87,10 @@ impl Service {
         }
     }
 
-    fn begin<M>(&self, operation: Operation, request: &Request<M>) -> Result<Call, Status> {
+    fn begin<M>(&self, operation: OperationKind, request: &Request<M>) -> Result<Call, Status> {
         let principal = request.extensions().get::<Principal>().cloned();
         let principal = principal.ok_or_else(|| Status::internal("the call has no principal"))?;
-        let memory = request.extensions().get::<Arc<Reservation>>().cloned();
+        let memory = request.extensions().get::<Arc<RequestMemory>>().cloned();
         let memory = memory.ok_or_else(|| Status::internal("the call has no reservation"))?;
         let client = request.extensions().get::<Arc<Client>>().cloned();
         let client = client.ok_or_else(|| Status::internal("the call has no client"))?;
@@ -137,7 +139,7 @@ impl Call {
     async fn run<R: Execute, A>(
         &self,
         request: Result<R, CallError>,
-        reply: impl FnOnce(R::Output, &Reservation) -> Result<A, Error>,
+        reply: impl FnOnce(R::Output, &RequestMemory) -> Result<A, Error>,
     ) -> Result<A, CallError> {
         let request = request?;
         let shared = &self.shared;
@@ -159,7 +161,7 @@ impl Call {
             Some(timeout) => self.started + timeout,
             None => Instant::now() + shared.deadline,
         };
-        let context = Context {
+        let context = OperationContext {
             database: self.session.as_ref().unwrap_or(&shared.database),
             operation: self.operation,
             caller: self.caller.clone(),
@@ -226,7 +228,7 @@ impl Call {
     async fn unary<R: Execute, A>(
         &self,
         request: Result<R, CallError>,
-        reply: impl FnOnce(R::Output, &Reservation) -> Result<A, Error>,
+        reply: impl FnOnce(R::Output, &RequestMemory) -> Result<A, Error>,
     ) -> Result<Response<A>, Status> {
         match self.run(request, reply).await {
             Ok(output) => {
@@ -247,7 +249,7 @@ struct ScanState {
     call: Call,
     request: ScanRequest,
     /// The client decides how long the request is kept, so its memory is evictable.
-    _charge: Charge,
+    _charge: PoolCharge,
 }
 
 impl ScanState {
@@ -289,13 +291,13 @@ impl ScanState {
 #[tonic::async_trait]
 impl Kv for Service {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        let call = self.begin(Operation::GetItem, &request)?;
+        let call = self.begin(OperationKind::GetItem, &request)?;
         let request = request::get(request.into_inner());
         call.unary(request, reply::get).await
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<WriteResponse>, Status> {
-        let call = self.begin(Operation::PutItem, &request)?;
+        let call = self.begin(OperationKind::PutItem, &request)?;
         let request = request::put(request.into_inner());
         call.unary(request, reply::write).await
     }
@@ -304,7 +306,7 @@ impl Kv for Service {
         &self,
         request: Request<UpdateRequest>,
     ) -> Result<Response<WriteResponse>, Status> {
-        let call = self.begin(Operation::UpdateItem, &request)?;
+        let call = self.begin(OperationKind::UpdateItem, &request)?;
         let request = request::update(request.into_inner());
         call.unary(request, reply::write).await
     }
@@ -313,7 +315,7 @@ impl Kv for Service {
         &self,
         request: Request<DeleteRequest>,
     ) -> Result<Response<WriteResponse>, Status> {
-        let call = self.begin(Operation::DeleteItem, &request)?;
+        let call = self.begin(OperationKind::DeleteItem, &request)?;
         let request = request::delete(request.into_inner());
         call.unary(request, reply::write).await
     }
@@ -323,17 +325,17 @@ impl Kv for Service {
         request: Request<BatchRequest>,
     ) -> Result<Response<BatchResponse>, Status> {
         if !request.get_ref().writes.is_empty() {
-            let call = self.begin(Operation::BatchWriteItem, &request)?;
+            let call = self.begin(OperationKind::BatchWriteItem, &request)?;
             let contexts = request.get_ref().writes.iter().map(|(table, writes)| {
                 let contexts = writes.writes.iter().map(|write| write.context.clone());
                 (table.clone(), contexts.collect())
             });
             let contexts = contexts.collect();
             let request = request::batch_writes(request.into_inner());
-            let reply = |tables, _: &Reservation| reply::batch_writes(tables, &contexts);
+            let reply = |tables, _: &RequestMemory| reply::batch_writes(tables, &contexts);
             return call.unary(request, reply).await;
         }
-        let call = self.begin(Operation::BatchGetItem, &request)?;
+        let call = self.begin(OperationKind::BatchGetItem, &request)?;
         // The reply repeats the parameters of reads whose keys are unprocessed.
         let sent = request.get_ref().reads.iter().map(|(table, reads)| {
             let parameters = Reads {
@@ -353,7 +355,7 @@ impl Kv for Service {
     }
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Page>, Status> {
-        let call = self.begin(Operation::Query, &request)?;
+        let call = self.begin(OperationKind::Query, &request)?;
         let request = request::query(request.into_inner());
         call.unary(request, reply::page).await
     }
@@ -364,7 +366,7 @@ impl Kv for Service {
         &self,
         request: Request<ScanRequest>,
     ) -> Result<Response<Self::ScanStream>, Status> {
-        let call = self.begin(Operation::Scan, &request)?;
+        let call = self.begin(OperationKind::Scan, &request)?;
         let (metadata, (), extensions) = call.respond(()).into_parts();
         let mut charge = call.client.response_charge();
         let charged = charge.try_grow(call.memory.bytes());
@@ -383,7 +385,7 @@ impl Kv for Service {
         &self,
         request: Request<TransactWriteRequest>,
     ) -> Result<Response<TransactWriteResponse>, Status> {
-        let operation = Operation::TransactWriteItems;
+        let operation = OperationKind::TransactWriteItems;
         let call = self.begin(operation, &request)?;
         let request = request::transact_write(request.into_inner());
         call.unary(Ok(request), reply::transact_write).await
@@ -393,7 +395,7 @@ impl Kv for Service {
         &self,
         request: Request<TransactGetRequest>,
     ) -> Result<Response<TransactGetResponse>, Status> {
-        let operation = Operation::TransactGetItems;
+        let operation = OperationKind::TransactGetItems;
         let call = self.begin(operation, &request)?;
         let request = request::transact_get(request.into_inner());
         call.unary(Ok(request), reply::transact_get).await
@@ -403,7 +405,7 @@ impl Kv for Service {
         &self,
         request: Request<ListConflictsRequest>,
     ) -> Result<Response<ListConflictsResponse>, Status> {
-        let call = self.begin(Operation::Scan, &request)?;
+        let call = self.begin(OperationKind::Scan, &request)?;
         let ListConflictsRequest { table, limit } = request.into_inner();
         let request = ListConflicts {
             table_name: table.into(),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use kv_api::backups::{ExportRequest, S3Place, Status};
 use kv_api::{Caller, Database};
-use kv_dynamo::{DEFAULT_ACCOUNT, Operation};
+use kv_dynamo::{DEFAULT_ACCOUNT, OperationKind};
 use kv_frontend::Limits;
 use kv_node::server::{DevConfig, Node};
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ async fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-async fn call(database: &Arc<dyn Database>, operation: Operation, mut body: Value) {
+async fn call(database: &Arc<dyn Database>, operation: OperationKind, mut body: Value) {
     let caller = Caller {
         account: DEFAULT_ACCOUNT.into(),
         ..Caller::default()
@@ -61,20 +61,27 @@ fn item(name: &str, value: &str) -> Value {
 async fn write(database: &Arc<dyn Database>, writes: &[(&str, &str)]) -> u64 {
     for (name, value) in writes {
         match *value {
-            "" => call(database, Operation::DeleteItem, json!({"Key": key(name)})).await,
+            "" => {
+                call(
+                    database,
+                    OperationKind::DeleteItem,
+                    json!({"Key": key(name)}),
+                )
+                .await
+            }
             _ => {
                 call(
                     database,
-                    Operation::PutItem,
+                    OperationKind::PutItem,
                     json!({"Item": item(name, value)}),
                 )
                 .await
             }
         }
     }
-    let ms = database.now_ms() + 1;
+    let ms = database.catalog().now_ms() + 1;
     eventually("the time has passed", || {
-        (database.now_ms() > ms).then_some(())
+        (database.catalog().now_ms() > ms).then_some(())
     })
     .await;
     ms
@@ -104,12 +111,13 @@ async fn export_has_each_item_that_changed_in_the_period() {
         "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
         "BillingMode": "PAY_PER_REQUEST",
     });
-    call(&database, Operation::CreateTable, definition).await;
+    call(&database, OperationKind::CreateTable, definition).await;
     let table = database
+        .catalog()
         .table(DEFAULT_ACCOUNT, "rides", deadline())
         .await
         .unwrap();
-    let backups = database.backups().unwrap();
+    let backups = database.catalog().backups().unwrap();
     let enabled_ms = write(&database, &[("scanned", "1"), ("updated", "1")]).await;
     backups.set_recovery(&table, 1, deadline()).await.unwrap();
     let has_begun = || {

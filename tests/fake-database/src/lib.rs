@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use kv_api::Database;
 use kv_api::change_log::ChangeRecord;
 use kv_api::change_log::key_at;
 use kv_api::global_tables::GlobalTables;
@@ -24,6 +23,7 @@ use kv_api::{
     Action, Caller, ChangeLogState, Error, Get, GetResponse, Page, PageResponse, Rows as RawRows,
     RowsResponse, Write, WriteResponse,
 };
+use kv_api::{Catalog, Database};
 use kv_api::{TransactError, TransactResult};
 use kv_core::partition::evaluate::{Parsed, evaluate};
 use kv_core::read;
@@ -123,7 +123,11 @@ fn boundary_of(table: u64) -> Bytes {
 impl Memory {
     /// Appends the creation of an item at `wall_ms` to the change log of a partition.
     pub fn log(&self, group: u64, position: &Bytes, wall_ms: u64, item: &[u8]) {
+        let attributes = kv_model::encoding::item::decode(item).expect("an item");
+        let row_in = |it: &Arc<Table>| Some(it.schema.extract_key(&attributes).ok()?.row(it.id.0));
+        let row = self.tables.lock().values().find_map(row_in);
         let change = ChangeRecord {
+            row: row.expect("a table for the item").into(),
             timestamp: HlcTimestamp::from_wall(wall_ms).0,
             new: Some(record(1, item)),
             ..Default::default()
@@ -133,6 +137,15 @@ impl Memory {
             .lock()
             .0
             .insert(key, change.encode_to_vec().into());
+    }
+
+    /// Changes the key and the value of the last stored row.
+    pub fn damage(&self, change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
+        let rows = &mut self.rows.lock().0;
+        let (key, value) = rows.pop_last().expect("a row");
+        let (mut key, mut value) = (key.into(), value.into());
+        change(&mut key, &mut value);
+        rows.insert(key.into(), value.into());
     }
 
     /// Lets the other pages of a vector search begin before this one ends, as on a node.
@@ -227,6 +240,167 @@ fn read_error(error: read::Error) -> Error {
 
 #[async_trait::async_trait]
 impl Database for Memory {
+    fn catalog(&self) -> &dyn Catalog {
+        self
+    }
+
+    async fn transact(
+        &self,
+        caller: &Caller,
+        token: Option<String>,
+        writes: Vec<Write>,
+        deadline: Instant,
+    ) -> Result<TransactResult, TransactError> {
+        if let Some(error) = &*self.transaction_error.lock() {
+            return Err(error.clone());
+        }
+        match token
+            .as_ref()
+            .and_then(|token| self.tokens.lock().get(token).cloned())
+        {
+            Some((before, sizes)) if before == writes => {
+                return Ok(TransactResult::AlreadyCommitted(sizes));
+            }
+            Some(_) => return Err(TransactError::Mismatch),
+            None => {}
+        }
+        let failed = |write: &Write| {
+            let rows = self.rows.lock();
+            let old = rows.0.get(&write.row).cloned();
+            let old = old
+                .as_ref()
+                .map(|row| row.slice_ref(Record::parse(row).expect("a record").payload));
+            let parsed = Parsed::of(write)?;
+            evaluate(old.as_deref(), write, &parsed).map(drop)
+        };
+        let errors: Vec<Option<Error>> = writes.iter().map(|write| failed(write).err()).collect();
+        if errors.iter().any(Option::is_some) {
+            return Err(TransactError::Cancelled(errors));
+        }
+        let mut written = Vec::new();
+        for write in writes.clone() {
+            written.push(self.write(caller, write, deadline).await?);
+        }
+        if let Some(token) = token {
+            let sizes = written.iter().map(WriteResponse::billed_size).collect();
+            self.tokens.lock().insert(token, (writes, sizes));
+        }
+        Ok(TransactResult::Written(written))
+    }
+
+    async fn transact_read(
+        &self,
+        caller: &Caller,
+        gets: Vec<Get>,
+        deadline: Instant,
+    ) -> Result<TransactResult, TransactError> {
+        let mut found = Vec::new();
+        for get in gets {
+            found.push(self.get(caller, get, deadline).await?);
+        }
+        Ok(TransactResult::Read(found))
+    }
+
+    async fn write(&self, _: &Caller, write: Write, _: Instant) -> Result<WriteResponse, Error> {
+        let version = self.tick();
+        if self.throttles.load(Ordering::Relaxed) && version.is_multiple_of(2) {
+            return Err(Error::Throttled("overloaded".into()));
+        }
+        if let Some(error) = &*self.write_error.lock() {
+            return Err(error.clone());
+        }
+        let parsed = Parsed::of(&write)?;
+        let mut rows = self.rows.lock();
+        let old = rows.0.get(&write.row).cloned();
+        let old = old
+            .as_ref()
+            .map(|row| row.slice_ref(Record::parse(row).expect("a record").payload));
+        let mutation = evaluate(old.as_deref(), &write, &parsed)?;
+        let table = self.by_id(write.table).expect("a table");
+        let base = RowKey::parse(&write.row).expect("a row");
+        if let Some(new) = &mutation.new {
+            let schemas = table.indexes.iter().map(|index| &index.schema);
+            if let Some(reason) = first_violation(&table.schema, schemas, new) {
+                return Err(Error::Validation(match write.action {
+                    Some(Action::Update(_)) => reason.update_message(),
+                    _ => reason.to_string(),
+                }));
+            }
+        }
+        for index in &table.indexes {
+            let entry = |item: Option<&Bytes>| {
+                item.and_then(|item| {
+                    let entry = index.schema.entry(&table.schema, &base, item);
+                    entry.expect("an item")
+                })
+            };
+            if let Some(before) = entry(old.as_ref()) {
+                rows.0.remove(&before.row[..]);
+            }
+            if let Some(after) = entry(mutation.new.as_ref()) {
+                rows.0
+                    .insert(after.row.into(), record(version, &after.item));
+            }
+        }
+        match &mutation.new {
+            Some(item) => {
+                rows.0.insert(write.row, record(version, item));
+            }
+            None => {
+                rows.0.remove(&write.row);
+            }
+        }
+        Ok(WriteResponse {
+            attributes: mutation.attributes,
+            old_size: mutation.old_size,
+            new_size: mutation.new_size,
+            version,
+            indexes: Vec::new(),
+            collection_bytes: self.collection_bytes.load(Ordering::Relaxed),
+            causality: None,
+        })
+    }
+
+    async fn get(&self, _: &Caller, get: Get, _: Instant) -> Result<GetResponse, Error> {
+        read::get(&*self.rows.lock(), &get).map_err(|error| read_error(error.into()))
+    }
+
+    async fn rows(&self, _: &Caller, rows: RawRows, _: Instant) -> Result<RowsResponse, Error> {
+        let log_read_barrier = self.log_read_barrier.lock().clone();
+        if let Some(log_read_barrier) = log_read_barrier {
+            log_read_barrier.wait().await;
+        }
+        let log = self.logged.lock().logs.get(&rows.group).cloned();
+        let log = log.ok_or_else(|| Error::Unavailable("no change log here".into()))?;
+        let read =
+            read::rows(&*self.rows.lock(), &rows).map_err(|error| read_error(error.into()))?;
+        Ok(RowsResponse {
+            log: Some(log),
+            ..read
+        })
+    }
+
+    async fn page(&self, _: &Caller, mut page: Page, _: Instant) -> Result<PageResponse, Error> {
+        if page.nearest.is_some() {
+            self.overlap_search_pages().await?;
+        }
+        let boundary = boundary_of(page.table);
+        let crosses = page.start < boundary && (page.end.is_empty() || boundary < page.end);
+        if crosses && page.reverse {
+            page.start = boundary.clone();
+        } else if crosses {
+            page.end = boundary.clone();
+        }
+        let mut paged = read::page(&*self.rows.lock(), &page).map_err(read_error)?;
+        if crosses && paged.last.is_none() {
+            paged.last = Some(boundary);
+        }
+        Ok(paged)
+    }
+}
+
+#[async_trait::async_trait]
+impl Catalog for Memory {
     async fn table(&self, account: &str, name: &str, _: Instant) -> Result<Arc<Table>, Error> {
         let key = (account.to_owned(), name.to_owned());
         let known = self.known.lock().get(&key).cloned();
@@ -384,142 +558,6 @@ impl Database for Memory {
         self
     }
 
-    async fn transact(
-        &self,
-        caller: &Caller,
-        token: Option<String>,
-        writes: Vec<Write>,
-        deadline: Instant,
-    ) -> Result<TransactResult, TransactError> {
-        if let Some(error) = &*self.transaction_error.lock() {
-            return Err(error.clone());
-        }
-        match token
-            .as_ref()
-            .and_then(|token| self.tokens.lock().get(token).cloned())
-        {
-            Some((before, sizes)) if before == writes => {
-                return Ok(TransactResult::AlreadyCommitted(sizes));
-            }
-            Some(_) => return Err(TransactError::Mismatch),
-            None => {}
-        }
-        let failed = |write: &Write| {
-            let rows = self.rows.lock();
-            let old = rows.0.get(&write.row).cloned();
-            let old = old
-                .as_ref()
-                .map(|row| row.slice_ref(Record::parse(row).expect("a record").payload));
-            let parsed = Parsed::of(write)?;
-            evaluate(old.as_deref(), write, &parsed).map(drop)
-        };
-        let errors: Vec<Option<Error>> = writes.iter().map(|write| failed(write).err()).collect();
-        if errors.iter().any(Option::is_some) {
-            return Err(TransactError::Cancelled(errors));
-        }
-        let mut written = Vec::new();
-        for write in writes.clone() {
-            written.push(self.write(caller, write, deadline).await?);
-        }
-        if let Some(token) = token {
-            let sizes = written.iter().map(WriteResponse::billed_size).collect();
-            self.tokens.lock().insert(token, (writes, sizes));
-        }
-        Ok(TransactResult::Written(written))
-    }
-
-    async fn transact_read(
-        &self,
-        caller: &Caller,
-        gets: Vec<Get>,
-        deadline: Instant,
-    ) -> Result<TransactResult, TransactError> {
-        let mut found = Vec::new();
-        for get in gets {
-            found.push(self.get(caller, get, deadline).await?);
-        }
-        Ok(TransactResult::Read(found))
-    }
-
-    async fn write(&self, _: &Caller, write: Write, _: Instant) -> Result<WriteResponse, Error> {
-        let version = self.tick();
-        if self.throttles.load(Ordering::Relaxed) && version.is_multiple_of(2) {
-            return Err(Error::Throttled("overloaded".into()));
-        }
-        if let Some(error) = &*self.write_error.lock() {
-            return Err(error.clone());
-        }
-        let parsed = Parsed::of(&write)?;
-        let mut rows = self.rows.lock();
-        let old = rows.0.get(&write.row).cloned();
-        let old = old
-            .as_ref()
-            .map(|row| row.slice_ref(Record::parse(row).expect("a record").payload));
-        let mutation = evaluate(old.as_deref(), &write, &parsed)?;
-        let table = self.by_id(write.table).expect("a table");
-        let base = RowKey::parse(&write.row).expect("a row");
-        if let Some(new) = &mutation.new {
-            let schemas = table.indexes.iter().map(|index| &index.schema);
-            if let Some(reason) = first_violation(&table.schema, schemas, new) {
-                return Err(Error::Validation(match write.action {
-                    Some(Action::Update(_)) => reason.update_message(),
-                    _ => reason.to_string(),
-                }));
-            }
-        }
-        for index in &table.indexes {
-            let entry = |item: Option<&Bytes>| {
-                item.and_then(|item| {
-                    let entry = index.schema.entry(&table.schema, &base, item);
-                    entry.expect("an item")
-                })
-            };
-            if let Some(before) = entry(old.as_ref()) {
-                rows.0.remove(&before.row[..]);
-            }
-            if let Some(after) = entry(mutation.new.as_ref()) {
-                rows.0
-                    .insert(after.row.into(), record(version, &after.item));
-            }
-        }
-        match &mutation.new {
-            Some(item) => {
-                rows.0.insert(write.row, record(version, item));
-            }
-            None => {
-                rows.0.remove(&write.row);
-            }
-        }
-        Ok(WriteResponse {
-            attributes: mutation.attributes,
-            old_size: mutation.old_size,
-            new_size: mutation.new_size,
-            version,
-            indexes: Vec::new(),
-            collection_bytes: self.collection_bytes.load(Ordering::Relaxed),
-            causality: None,
-        })
-    }
-
-    async fn get(&self, _: &Caller, get: Get, _: Instant) -> Result<GetResponse, Error> {
-        read::get(&*self.rows.lock(), &get).map_err(|error| read_error(error.into()))
-    }
-
-    async fn rows(&self, _: &Caller, rows: RawRows, _: Instant) -> Result<RowsResponse, Error> {
-        let log_read_barrier = self.log_read_barrier.lock().clone();
-        if let Some(log_read_barrier) = log_read_barrier {
-            log_read_barrier.wait().await;
-        }
-        let log = self.logged.lock().logs.get(&rows.group).cloned();
-        let log = log.ok_or_else(|| Error::Unavailable("no change log here".into()))?;
-        let read =
-            read::rows(&*self.rows.lock(), &rows).map_err(|error| read_error(error.into()))?;
-        Ok(RowsResponse {
-            log: Some(log),
-            ..read
-        })
-    }
-
     /// Indexes are written synchronously, so there is nothing to wait for.
     async fn wait_for_indexes(&self, _: u64, _: Instant) {}
 
@@ -551,23 +589,5 @@ impl Database for Memory {
 
     fn now_ms(&self) -> u64 {
         CREATED_MS + 1_500 + self.ahead_ms.load(Ordering::Relaxed)
-    }
-
-    async fn page(&self, _: &Caller, mut page: Page, _: Instant) -> Result<PageResponse, Error> {
-        if page.nearest.is_some() {
-            self.overlap_search_pages().await?;
-        }
-        let boundary = boundary_of(page.table);
-        let crosses = page.start < boundary && (page.end.is_empty() || boundary < page.end);
-        if crosses && page.reverse {
-            page.start = boundary.clone();
-        } else if crosses {
-            page.end = boundary.clone();
-        }
-        let mut paged = read::page(&*self.rows.lock(), &page).map_err(read_error)?;
-        if crosses && paged.last.is_none() {
-            paged.last = Some(boundary);
-        }
-        Ok(paged)
     }
 }

@@ -7,6 +7,9 @@
 //!          └► anything else, null, or a violation ► fall back to `check`, which reports the error
 //! ```
 //!
+//! Measured with Callgrind, this saves 3,800 instructions of a `GetItem` (5.5% of the request), and
+//! 7,600 of a `PutItem` of 1 KB (4.1%).
+//!
 //! Invariant: a body that is accepted here, and whose attribute values are valid, would also pass
 //! [`check`](super::check()).
 

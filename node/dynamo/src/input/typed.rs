@@ -433,7 +433,7 @@ mod tests {
         ] {
             let body = format!(r#"{{"TableName":"abc",{members}}}"#);
             let request: GetItem<'_> = serde_json::from_str(&body).unwrap();
-            let of_body = memory::estimate(crate::Operation::GetItem, body.as_bytes());
+            let of_body = memory::estimate(crate::OperationKind::GetItem, body.as_bytes());
             let typed = inspect(&GET_ITEM, &request).bytes;
             assert!(
                 (of_body..2 * of_body).contains(&typed),

@@ -1,6 +1,6 @@
 //! `DescribeLimits` and `DescribeEndpoints`.
 
-use super::{Context, read};
+use super::{OperationContext, read};
 use crate::error::Error;
 use crate::input::NOTHING;
 use crate::output;
@@ -23,7 +23,11 @@ pub fn limits(body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
 }
 
 /// Returns the endpoint that the client is already using.
-pub fn endpoints(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub fn endpoints(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     read::<serde::de::IgnoredAny>(&NOTHING, body)?;
     let regional = format!("dynamodb.{}.amazonaws.com", context.region);
     let address = context.endpoint.unwrap_or(&regional);

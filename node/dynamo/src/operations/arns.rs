@@ -1,6 +1,6 @@
 //! Parses ARNs, and validates those of backups, exports and imports.
 
-use super::Context;
+use super::OperationContext;
 use super::global_tables::REGIONS;
 use crate::auth::digits_of;
 use crate::error::Error;
@@ -50,7 +50,7 @@ impl<'a> Arn<'a> {
         region.is_empty() || self.region == region
     }
 
-    fn is_own(&self, context: &Context<'_>) -> bool {
+    fn is_own(&self, context: &OperationContext<'_>) -> bool {
         self.account == digits_of(&context.caller.account)
     }
 }
@@ -60,7 +60,7 @@ impl<'a> Arn<'a> {
 ///
 /// # Errors
 /// Fails if the ARN is not a backup's, or if the caller may not access it.
-pub fn check_backup<'t>(context: &Context<'_>, text: &'t str) -> Result<Arn<'t>, Error> {
+pub fn check_backup<'t>(context: &OperationContext<'_>, text: &'t str) -> Result<Arn<'t>, Error> {
     let Some(arn) = Arn::parse_subresource(text, "backup") else {
         return Err(Error::validation("Invalid Backup ARN"));
     };
@@ -93,7 +93,7 @@ pub fn check_start<'t>(region: &str, text: &'t str) -> Result<Arn<'t>, Error> {
 /// Returns the table's name and the id in the ARN of an export or an import, if the ARN belongs to
 /// the caller's account and region.
 pub fn own_transfer<'t>(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     text: &'t str,
     kind: &str,
 ) -> Option<(&'t str, &'t str)> {
@@ -103,7 +103,7 @@ pub fn own_transfer<'t>(
 
 /// Returns the error for an export ARN. DynamoDB repeats the prefix of the message (ack-api-quirks,
 /// DDB-EXPORT-006).
-pub fn export_not_found(context: &Context<'_>, text: &str) -> Error {
+pub fn export_not_found(context: &OperationContext<'_>, text: &str) -> Error {
     let detail = match Arn::parse_subresource(text, "export") {
         None => return Error::validation("Invalid Export ARN"),
         Some(arn) if !arn.is_own(context) => return denied(),
@@ -117,7 +117,7 @@ pub fn export_not_found(context: &Context<'_>, text: &str) -> Error {
 }
 
 /// Returns the error for an import ARN.
-pub fn import_not_found(context: &Context<'_>, text: &str) -> Error {
+pub fn import_not_found(context: &OperationContext<'_>, text: &str) -> Error {
     match Arn::parse_subresource(text, "import") {
         None => Error::validation("Invalid Import ARN"),
         Some(arn) if !arn.is_own(context) => denied(),

@@ -9,7 +9,7 @@ use crate::error::Error;
 
 /// The outcome of one request in a batch.
 #[derive(Debug)]
-pub enum Outcome<T> {
+pub enum BatchOutcome<T> {
     Done(T),
     /// The request had no effect and may be sent again.
     Unprocessed,
@@ -21,7 +21,7 @@ pub enum Outcome<T> {
 /// # Errors
 /// The first error that cannot be reported as unprocessed. If no request succeeded because capacity
 /// was lacking, the whole batch is rejected, as in DynamoDB.
-pub async fn run_all<T, F>(requests: Vec<F>) -> Result<Vec<Outcome<T>>, Error>
+pub async fn run_all<T, F>(requests: Vec<F>) -> Result<Vec<BatchOutcome<T>>, Error>
 where
     F: Future<Output = Result<T, api::Error>>,
 {
@@ -35,7 +35,7 @@ where
 /// See [`run_all`].
 pub fn classify_outcomes<T>(
     results: impl IntoIterator<Item = Result<T, api::Error>>,
-) -> Result<Vec<Outcome<T>>, Error> {
+) -> Result<Vec<BatchOutcome<T>>, Error> {
     let mut outcomes = Vec::new();
     let mut rejection = None;
     let mut done = 0;
@@ -43,10 +43,10 @@ pub fn classify_outcomes<T>(
         outcomes.push(match result {
             Ok(value) => {
                 done += 1;
-                Outcome::Done(value)
+                BatchOutcome::Done(value)
             }
             // A conflict is brief and unrelated to capacity, so it never fails the whole batch.
-            Err(api::Error::Conflict { .. }) => Outcome::Unprocessed,
+            Err(api::Error::Conflict { .. }) => BatchOutcome::Unprocessed,
             Err(
                 error @ (api::Error::Throttled(_)
                 | api::Error::ThrottledBy(_)
@@ -54,7 +54,7 @@ pub fn classify_outcomes<T>(
                 | api::Error::Unavailable(_)),
             ) => {
                 rejection = Some(error);
-                Outcome::Unprocessed
+                BatchOutcome::Unprocessed
             }
             Err(error) => return Err(error.into()),
         });

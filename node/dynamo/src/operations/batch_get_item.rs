@@ -7,14 +7,14 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use kv_api::tables::Table;
 use kv_api::{self as api, Consistency, Get, GetResponse};
-use kv_frontend::Reservation;
+use kv_frontend::RequestMemory;
 use kv_model::expression::Limits;
 use kv_model::value::Item;
 use tokio::task::JoinSet;
 
-use super::batch::{Outcome, classify_outcomes};
+use super::batch::{BatchOutcome, classify_outcomes};
 use super::get_item::{selection, size};
-use super::{Context, Execute, consistency, read};
+use super::{Execute, OperationContext, consistency, read};
 use crate::capacity::{self, Consumed, Report};
 use crate::error::Error;
 use crate::expressions::{Selection, check_parameters};
@@ -73,7 +73,11 @@ impl BatchGetOutput {
     }
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let mut request: BatchGetItem<'_> = read(&BATCH_GET_ITEM, body)?;
     let tables = get_all(context, &mut request).await?;
     write_response(context.memory, &request, tables, out)
@@ -84,13 +88,16 @@ impl Execute for BatchGetItem<'_> {
     type Output = Vec<BatchGetOutput>;
     const INPUT: &'static Structure = &BATCH_GET_ITEM;
 
-    async fn execute(mut self, context: &Context<'_>) -> Result<Vec<BatchGetOutput>, Error> {
+    async fn execute(
+        mut self,
+        context: &OperationContext<'_>,
+    ) -> Result<Vec<BatchGetOutput>, Error> {
         get_all(context, &mut self).await
     }
 }
 
 async fn get_all(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     request: &mut BatchGetItem<'_>,
 ) -> Result<Vec<BatchGetOutput>, Error> {
     let report = Report::parse(request.return_consumed_capacity.as_deref());
@@ -220,7 +227,7 @@ fn rows(part: &Part<'_>, table: &Table) -> Result<Vec<Bytes>, Error> {
 /// Groups the outcomes by table, up to the size limit of a response.
 fn collect(
     parts: Vec<Part<'_>>,
-    outcomes: Vec<Outcome<GetResponse>>,
+    outcomes: Vec<BatchOutcome<GetResponse>>,
     report: Report,
 ) -> Result<Vec<BatchGetOutput>, Error> {
     let mut outcomes = outcomes.into_iter();
@@ -228,7 +235,7 @@ fn collect(
     let of_part = |part: Part<'_>| {
         let (mut found, mut unprocessed, mut total) = (Vec::new(), Vec::new(), 0.0);
         for (index, outcome) in outcomes.by_ref().take(part.keys.len()).enumerate() {
-            let Outcome::Done(got) = outcome else {
+            let BatchOutcome::Done(got) = outcome else {
                 unprocessed.push(index);
                 continue;
             };
@@ -260,7 +267,7 @@ fn collect(
 }
 
 fn write_response(
-    memory: &Reservation,
+    memory: &RequestMemory,
     request: &BatchGetItem<'_>,
     mut tables: Vec<BatchGetOutput>,
     out: &mut Vec<u8>,

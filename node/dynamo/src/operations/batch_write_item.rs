@@ -10,9 +10,9 @@ use kv_api::{Action, ReturnValues, Write};
 use kv_model::encoding::item;
 use kv_model::value::{Item, check_item};
 
-use super::batch::{Outcome, run_all};
-use super::write::{Collection, Collections, counts_indexes, write_collections};
-use super::{Context, Execute, read};
+use super::batch::{BatchOutcome, run_all};
+use super::write::{Collection, ModifiedCollections, counts_indexes, write_collections};
+use super::{Execute, OperationContext, read};
 use crate::capacity::{self, Consumed, Report};
 use crate::error::Error;
 use crate::input::{BATCH_WRITE_ITEM, Structure};
@@ -38,7 +38,7 @@ pub struct BatchWriteOutput {
     /// The writes that the client must send again, each with its index in the request.
     pub unprocessed: Vec<(usize, Change)>,
     pub consumed: Option<Consumed>,
-    collections: Collections,
+    collections: ModifiedCollections,
 }
 
 /// The validated part of a request for one table.
@@ -50,7 +50,11 @@ struct Part {
     natives: Vec<Option<Native>>,
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let mut request: BatchWriteItem<'_> = read(&BATCH_WRITE_ITEM, body)?;
     let tables = write_all(context, &mut request).await?;
     write_response(&request, &tables, out);
@@ -66,13 +70,16 @@ impl Execute for BatchWriteItem<'_> {
         Some(&self.request_items.0.first()?.0)
     }
 
-    async fn execute(mut self, context: &Context<'_>) -> Result<Vec<BatchWriteOutput>, Error> {
+    async fn execute(
+        mut self,
+        context: &OperationContext<'_>,
+    ) -> Result<Vec<BatchWriteOutput>, Error> {
         write_all(context, &mut self).await
     }
 }
 
 async fn write_all(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     request: &mut BatchWriteItem<'_>,
 ) -> Result<Vec<BatchWriteOutput>, Error> {
     let parts = check(request)?;
@@ -99,15 +106,15 @@ async fn write_all(
             consumed: Consumed::new(report, &part.name, 0.0),
             table: part.name,
             unprocessed: Vec::new(),
-            collections: Collections::default(),
+            collections: ModifiedCollections::default(),
         };
         for (change, (outcome, collection)) in
             part.changes.into_iter().enumerate().zip(&mut outcomes)
         {
             let mut bytes = 0;
             match outcome {
-                Outcome::Unprocessed => table.unprocessed.push(change),
-                Outcome::Done(written) => {
+                BatchOutcome::Unprocessed => table.unprocessed.push(change),
+                BatchOutcome::Done(written) => {
                     bytes = written.collection_bytes;
                     if let Some(consumed) = &mut table.consumed {
                         consumed.add_write(&written, 1.0);

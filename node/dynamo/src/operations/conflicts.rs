@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use kv_api::global_tables::Conflicts;
 use serde::Serialize;
 
-use super::{Context, Execute};
+use super::{Execute, OperationContext};
 use crate::error::Error;
 use crate::input::{Structure, TABLE_NAME_ONLY, Text};
 
@@ -27,10 +27,10 @@ impl Execute for ListConflicts<'_> {
     type Output = Conflicts;
     const INPUT: &'static Structure = &TABLE_NAME_ONLY;
 
-    async fn execute(self, context: &Context<'_>) -> Result<Conflicts, Error> {
+    async fn execute(self, context: &OperationContext<'_>) -> Result<Conflicts, Error> {
         let table = context.whole_table(&self.table_name, None, "Scan").await?;
         context.memory.grow(READ_BYTES).await?;
-        let global = context.database.global_tables();
+        let global = context.catalog().global_tables();
         let conflicts = global.conflicts(&context.caller, &table, self.limit, context.deadline);
         Ok(conflicts.await?)
     }

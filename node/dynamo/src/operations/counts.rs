@@ -12,7 +12,7 @@ use kv_api::tables::{Table, TableStatus};
 use kv_model::index::Place;
 use tokio::task::JoinSet;
 
-use super::{Context, streams};
+use super::{OperationContext, streams};
 
 /// The maximum number of partitions that are queried concurrently.
 pub(super) const CONCURRENCY_MAX: usize = 32;
@@ -20,7 +20,7 @@ pub(super) const CONCURRENCY_MAX: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the table with its current counts.
-pub(super) async fn with_counts(context: &Context<'_>, table: &Arc<Table>) -> Arc<Table> {
+pub(super) async fn with_counts(context: &OperationContext<'_>, table: &Arc<Table>) -> Arc<Table> {
     if !matches!(table.status, TableStatus::Active | TableStatus::Updating) {
         return Arc::clone(table);
     }
@@ -50,10 +50,10 @@ pub(super) async fn with_counts(context: &Context<'_>, table: &Arc<Table>) -> Ar
 }
 
 /// Returns the totals per keyspace and index number.
-async fn sums(context: &Context<'_>, keyspaces: &[u64]) -> BTreeMap<(u64, u32), Count> {
+async fn sums(context: &OperationContext<'_>, keyspaces: &[u64]) -> BTreeMap<(u64, u32), Count> {
     let deadline = context.deadline.min(Instant::now() + TIMEOUT);
     let mut left = keyspaces.iter().flat_map(|keyspace| {
-        let groups = context.database.partitions(*keyspace);
+        let groups = context.catalog().partitions(*keyspace);
         groups.into_iter().map(|(group, _)| (*keyspace, group))
     });
     let mut sums: BTreeMap<(u64, u32), Count> = BTreeMap::new();

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::encryption::{self, Encryption};
-use super::{Context, indexes, read, table_checks, tags, vectors};
+use super::{OperationContext, indexes, read, table_checks, tags, vectors};
 use crate::auth::digits_of;
 use crate::error::Error;
 use crate::input::{Bool, CREATE_TABLE, Int, Text, table_name_of};
@@ -124,7 +124,11 @@ pub(super) struct Stream<'a> {
     pub stream_view_type: Option<Text<'a>>,
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&CREATE_TABLE, body)?;
     table_checks::check_class(request.table_class.as_deref())?;
     let billing = billing(
@@ -203,7 +207,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     };
     let _turn = context.check_quotas_for(&new, &[]).await?;
     let table = context
-        .database
+        .catalog()
         .create_table(&context.caller, new, context.deadline)
         .await?;
     let table = as_creating(&table);
@@ -231,13 +235,13 @@ fn as_creating(table: &Table) -> Table {
     table
 }
 
-fn initial_policy(context: &Context<'_>, text: &str) -> Result<PolicyChange, Error> {
+fn initial_policy(context: &OperationContext<'_>, text: &str) -> Result<PolicyChange, Error> {
     Document::parse(text, Kind::Table)?.check_owner(digits_of(&context.caller.account))?;
     Ok(PolicyChange {
         stream: 0,
         document: Some(canonical(text)),
         expected: None,
-        revision: context.database.now_ms(),
+        revision: context.catalog().now_ms(),
     })
 }
 

@@ -5,7 +5,7 @@ use kv_api::Action;
 use kv_model::value::Item;
 
 use super::write::{Surface, WriteOutput, check_returns_old, parameters, read_write};
-use super::{Context, Execute};
+use super::{Execute, OperationContext};
 use crate::error::Error;
 use crate::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
 use crate::input::{DELETE_ITEM, Structure};
@@ -13,12 +13,12 @@ use crate::requests::DeleteItem;
 use crate::{keys, legacy, values};
 
 /// The parts of a request that can be validated without the table.
-struct Parsed {
+struct ParsedDelete {
     key: Item,
     expressions: WriteExpressions,
 }
 
-impl Parsed {
+impl ParsedDelete {
     fn of(request: &mut DeleteItem<'_>, surface: Surface) -> Result<Self, Error> {
         let layer = surface.layer();
         let legacy_parameters = [
@@ -51,14 +51,17 @@ impl Parsed {
             values: request.expression_attribute_values.take(),
         };
         let expressions = WriteExpressions::new(sent, (None, expected), layer, surface.limits())?;
-        Ok(Parsed { key, expressions })
+        Ok(ParsedDelete { key, expressions })
     }
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
-    let (request, parsed) = read_write(&DELETE_ITEM, body, Parsed::of)?;
-    apply(context, &request, parsed).await?.write_json(out);
-    Ok(())
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let (request, parsed) = read_write(&DELETE_ITEM, body, ParsedDelete::of)?;
+    apply(context, &request, parsed).await?.write_json(out)
 }
 
 #[async_trait]
@@ -70,18 +73,18 @@ impl Execute for DeleteItem<'_> {
         Some(&self.table_name)
     }
 
-    async fn execute(mut self, context: &Context<'_>) -> Result<WriteOutput, Error> {
+    async fn execute(mut self, context: &OperationContext<'_>) -> Result<WriteOutput, Error> {
         let surface = Surface::of(context);
         let parsed =
-            Parsed::of(&mut self, surface).map_err(|error| surface.add_error_count(error))?;
+            ParsedDelete::of(&mut self, surface).map_err(|error| surface.add_error_count(error))?;
         apply(context, &self, parsed).await
     }
 }
 
 async fn apply(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     request: &DeleteItem<'_>,
-    Parsed { key, expressions }: Parsed,
+    ParsedDelete { key, expressions }: ParsedDelete,
 ) -> Result<WriteOutput, Error> {
     let table = context
         .table_for_keys(&request.table_name, "DeleteItem")

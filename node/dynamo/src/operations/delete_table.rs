@@ -5,12 +5,16 @@ use kv_api::regions::ReplicaStatus;
 use kv_api::tables::{Index, Table, TableStatus};
 
 use super::describe_table::Request;
-use super::{Context, backups, read, table_error};
+use super::{OperationContext, backups, read, table_error};
 use crate::error::Error;
 use crate::input::TABLE_NAME_ONLY;
 use crate::{describe, output};
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
     context.catch_up().await?;
     let table = context.table(&request.table_name).await?;
@@ -49,7 +53,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     let resource = (!table.streams.is_empty()).then_some(Resource::DeletedStreams);
     let _turn = context.check_quotas(resource.as_slice()).await?;
     let deleting = context
-        .database
+        .catalog()
         .delete_table(
             &context.caller_as_owner(&table),
             &table.name,
@@ -61,7 +65,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
-fn write_deleted(context: &Context<'_>, deleting: &Table, out: &mut Vec<u8>) {
+fn write_deleted(context: &OperationContext<'_>, deleting: &Table, out: &mut Vec<u8>) {
     let view = describe::View {
         warm: describe::WarmStatus::Nothing,
         ..context.view()

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{Context, backups, counts, read};
+use super::{OperationContext, backups, counts, read};
 use crate::error::Error;
 use crate::input::{TABLE_NAME_ONLY, Text};
 use crate::{describe, output};
@@ -14,7 +14,11 @@ pub(super) struct Request<'a> {
     pub table_name: Text<'a>,
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
     let table = context.table(&request.table_name).await?;
     let table = counts::with_counts(context, &table).await;

@@ -7,7 +7,7 @@ use kv_api::tables::{EncryptionChange, Table};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
-use super::Context;
+use super::OperationContext;
 use crate::auth::digits_of;
 use crate::error::Error;
 use crate::input::{Bool, Text};
@@ -90,7 +90,7 @@ fn managed_id(region: &str, account: &str) -> uuid::Uuid {
 /// [`Error::Validation`].
 pub fn for_new_table(
     requested: Option<&Encryption<'_>>,
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     table: &str,
 ) -> Result<Option<EncryptionChange>, Error> {
     let Some(requested) = requested else {
@@ -107,7 +107,7 @@ pub fn for_new_table(
 /// [`Error::Validation`], also if the setting would not change.
 pub fn for_existing_table(
     requested: Option<&Encryption<'_>>,
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     table: &Table,
 ) -> Result<Option<EncryptionChange>, Error> {
     let Some(requested) = requested else {

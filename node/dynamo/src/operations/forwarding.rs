@@ -19,11 +19,11 @@ use http::StatusCode;
 use kv_api::global_tables::{ForwardedCall, ForwardedResponse};
 use kv_api::tables::Table;
 use kv_api::{self as api, Database, RequestClass};
-use kv_frontend::Reservation;
+use kv_frontend::RequestMemory;
 use serde::Deserialize;
 
 use super::operation::Place;
-use super::{Context, Operation, Permissions};
+use super::{OperationContext, OperationKind, Permissions};
 use crate::error::Error;
 use crate::input::{self, Text, table_name_of};
 
@@ -43,7 +43,10 @@ struct Target<'a> {
 }
 
 /// Returns the local table that a call is about, or `None` if it names none that exists.
-async fn table_of(context: &Context<'_>, body: &[u8]) -> Result<Option<Arc<Table>>, Error> {
+async fn table_of(
+    context: &OperationContext<'_>,
+    body: &[u8],
+) -> Result<Option<Arc<Table>>, Error> {
     let target = serde_json::from_slice::<Target<'_>>(body).or_else(|_| input::read_last(body));
     let name = target
         .ok()
@@ -57,7 +60,7 @@ async fn table_of(context: &Context<'_>, body: &[u8]) -> Result<Option<Arc<Table
     let name = table_name_of(&name).split('/').next().unwrap_or_default();
     context.refresh().await?;
     match context
-        .database
+        .catalog()
         .table(account, name, context.deadline)
         .await
     {
@@ -72,8 +75,12 @@ async fn table_of(context: &Context<'_>, body: &[u8]) -> Result<Option<Arc<Table
 ///
 /// # Errors
 /// The other region's error, or the reason why that region cannot be reached.
-pub async fn forward(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<bool, Error> {
-    let global = context.database.global_tables();
+pub async fn forward(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<bool, Error> {
+    let global = context.catalog().global_tables();
     if !global
         .regions()
         .peers
@@ -134,7 +141,7 @@ pub async fn run_forwarded(
     from: &str,
     call: ForwardedCall,
     deadline: Instant,
-    memory: &Arc<Reservation>,
+    memory: &Arc<RequestMemory>,
 ) -> ForwardedResponse {
     let mut out = Vec::new();
     let status = match run(database, from, call, deadline, memory, &mut out).await {
@@ -156,15 +163,15 @@ async fn run(
     from: &str,
     mut call: ForwardedCall,
     deadline: Instant,
-    memory: &Arc<Reservation>,
+    memory: &Arc<RequestMemory>,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let operation = Operation::of_name(call.operation.as_bytes());
+    let operation = OperationKind::of_name(call.operation.as_bytes());
     let operation = operation.filter(|operation| operation.may_be_forwarded());
     let operation = operation.ok_or(Error::UnknownOperation)?;
-    let region = database.global_tables().regions().own;
+    let region = database.catalog().global_tables().regions().own;
     call.caller.class = RequestClass::Foreground.into();
-    let context = Context {
+    let context = OperationContext {
         database,
         operation,
         caller: call.caller,

@@ -10,7 +10,7 @@ use kv_model::encoding::item;
 use kv_model::expression::Limits;
 use kv_model::value::Item;
 
-use super::{Context, Execute, consistency, read_and};
+use super::{Execute, OperationContext, consistency, read_and};
 use crate::capacity::{self, Consumed, Report};
 use crate::error::Error;
 use crate::expressions::{Expressions, Selection, check_parameters};
@@ -51,7 +51,11 @@ fn parse(request: &mut GetItem<'_>, limits: Limits) -> Result<(Item, Option<Sele
     Ok((key, selection))
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let limits = context.operation.limits();
     let (request, parsed) = read_and(&GET_ITEM, body, |request| parse(request, limits))?;
     let got = get(context, &request, parsed).await?;
@@ -70,14 +74,14 @@ impl Execute for GetItem<'_> {
     type Output = GetOutput;
     const INPUT: &'static Structure = &GET_ITEM;
 
-    async fn execute(mut self, context: &Context<'_>) -> Result<GetOutput, Error> {
+    async fn execute(mut self, context: &OperationContext<'_>) -> Result<GetOutput, Error> {
         let parsed = parse(&mut self, context.operation.limits())?;
         get(context, &self, parsed).await
     }
 }
 
 async fn get(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     request: &GetItem<'_>,
     (key, selection): (Item, Option<Selection>),
 ) -> Result<GetOutput, Error> {

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::update_table::Request;
-use super::{Context, table_error};
+use super::{OperationContext, table_error};
 use crate::error::Error;
 use crate::input::Text;
 use crate::policy::Part;
@@ -132,10 +132,10 @@ pub struct ReplicaUpdate {
 
 impl ReplicaUpdate {
     /// Starts the change, and writes the response of `UpdateTable`.
-    pub async fn run(self, context: &Context<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
+    pub async fn run(self, context: &OperationContext<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
         let ReplicaUpdate { table, change } = self;
         let (global, owner) = (
-            context.database.global_tables(),
+            context.catalog().global_tables(),
             context.caller_as_owner(&table),
         );
         let changed = global.change_replicas(&owner, &table.name, change, context.deadline);
@@ -161,7 +161,7 @@ impl ReplicaUpdate {
 /// # Errors
 /// Fails if the request is invalid or the table does not exist.
 pub async fn check(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     request: &Request<'_>,
     others: bool,
 ) -> Result<Option<ReplicaUpdate>, Error> {
@@ -177,7 +177,7 @@ pub async fn check(
     }
     let actions = request.check(others)?;
     context.catch_up().await?;
-    let mut regions = context.database.global_tables().regions();
+    let mut regions = context.catalog().global_tables().regions();
     if regions.own.is_empty() {
         regions.own = context.region.to_owned();
     }

@@ -6,7 +6,7 @@ use kv_api as api;
 use kv_api::tables::{IndexSettings, Insights, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
-use super::{Context, read, table_error};
+use super::{OperationContext, read, table_error};
 use crate::error::Error;
 use crate::input::{Int, Text, of_generated};
 use crate::output::{self, Object};
@@ -38,7 +38,11 @@ struct ListRequest<'a> {
 }
 
 /// `DescribeContributorInsights`
-pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn describe(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated(context.operation.name())?, body)?;
     let table = table_of(context, &request).await?;
     let index = request.index_name.as_deref().unwrap_or_default();
@@ -54,7 +58,11 @@ pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> 
 }
 
 /// `UpdateContributorInsights`
-pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn update(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated(context.operation.name())?, body)?;
     context.catch_up().await?;
     let table = table_of(context, &request).await?;
@@ -87,7 +95,7 @@ pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Re
         };
         let caller = context.caller_as_owner(&table);
         let done = context
-            .database
+            .catalog()
             .update_table(&caller, &table.name, change, context.deadline)
             .await;
         done.map_err(|error| table_error(error, &table.name))?;
@@ -107,7 +115,11 @@ pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Re
 }
 
 /// `ListContributorInsights`: lists the tables and indexes with insights enabled, by name.
-pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn list(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: ListRequest<'_> = read(of_generated(context.operation.name())?, body)?;
     let limit = request
         .max_results
@@ -135,7 +147,7 @@ pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
         while found.len() <= limit {
             let account = &context.caller.account;
             let names = context
-                .database
+                .catalog()
                 .tables(account, last.as_deref(), PAGE, context.deadline)
                 .await?;
             for name in &names {
@@ -171,7 +183,7 @@ type Found = (String, String, Insights);
 
 /// Collects the entries of a table. Skips a table that was deleted after it was listed.
 async fn collect_named(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     name: &str,
     after: Option<(&str, &str)>,
     found: &mut Vec<Found>,
@@ -181,7 +193,7 @@ async fn collect_named(
     }
     let account = &context.caller.account;
     match context
-        .database
+        .catalog()
         .table(account, name, context.deadline)
         .await
     {
@@ -208,7 +220,7 @@ fn insights_of(table: &Table, index: &str) -> Option<Insights> {
 
 /// Returns the requested table, and checks that it has the requested global index.
 async fn table_of(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     request: &Request<'_>,
 ) -> Result<std::sync::Arc<Table>, Error> {
     let table = context.table(&request.table_name).await?;

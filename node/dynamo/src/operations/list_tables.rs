@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{Context, read};
+use super::{OperationContext, read};
 use crate::error::Error;
 use crate::input::{Int, LIST_TABLES, Text};
 use crate::output;
@@ -19,7 +19,11 @@ struct Request<'a> {
     limit: Option<Int>,
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&LIST_TABLES, body)?;
     let limit = request
         .limit
@@ -42,14 +46,16 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
 /// Returns the names after `after` that the caller's key covers. There are at least `wanted` of
 /// them, unless the account has no more.
 async fn covered_names(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     after: Option<&str>,
     wanted: usize,
 ) -> Result<Vec<String>, Error> {
     let (database, account) = (context.database, &context.caller.account);
     let (mut names, mut after, mut count) = (Vec::new(), after.map(str::to_owned), wanted);
     loop {
-        let page = database.tables(account, after.as_deref(), count, context.deadline);
+        let page = database
+            .catalog()
+            .tables(account, after.as_deref(), count, context.deadline);
         let page = page.await?;
         let is_last = page.len() < count;
         after = page.last().cloned();

@@ -1,7 +1,7 @@
-//! The DynamoDB operations, their dispatch, and the [`Context`] that they share.
+//! The DynamoDB operations, their dispatch, and the [`OperationContext`] that they share.
 //!
 //! An item operation takes a [typed request](crate::requests) and returns a typed result. Its `run`
-//! function adds the JSON for HTTP, and [`Context::call`] runs it for other callers.
+//! function adds the JSON for HTTP, and [`OperationContext::call`] runs it for other callers.
 //!
 //! - The names and properties of all operations: `operation`.
 //! - Items: `get_item`, `put_item`, `update_item` and `delete_item`; the writes share `write`.
@@ -83,13 +83,12 @@ pub use batch_write_item::{BatchWriteOutput, Change};
 pub use conflicts::ListConflicts;
 pub use forwarding::run_forwarded;
 pub use get_item::GetOutput;
-pub use operation::Operation;
+pub use operation::OperationKind;
 pub use pages::PageOutput;
 pub use permissions::Permissions;
 pub(crate) use relay::relay;
 pub use relay::run_relayed;
 pub use transactions::{TransactGetOutput, TransactWriteOutput};
-pub use update_item::check as check_update_item;
 pub use write::WriteOutput;
 
 use super::auth::digits_of;
@@ -98,20 +97,20 @@ use super::error::Error;
 use super::input::{self, Structure, account_of_arn, table_name_of};
 use super::memory;
 use super::policy::{self, Part};
-use kv_api::Database;
-use kv_frontend::Reservation;
+use kv_api::{Catalog, Database};
+use kv_frontend::RequestMemory;
 
 /// How long a description waits for the metadata leader. This outlasts an election.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Operation {
+impl OperationKind {
     /// Runs the operation and writes its response to `out`.
     ///
     /// # Errors
     /// The error to return to the client.
     pub(super) fn run<'a>(
         self,
-        context: &'a Context<'_>,
+        context: &'a OperationContext<'_>,
         body: &'a [u8],
         out: &'a mut Vec<u8>,
     ) -> BoxFuture<'a, Result<(), Error>> {
@@ -129,81 +128,87 @@ impl Operation {
 
     fn dispatch<'a>(
         self,
-        context: &'a Context<'_>,
+        context: &'a OperationContext<'_>,
         body: &'a [u8],
         out: &'a mut Vec<u8>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         // Each future is boxed separately. A combined future would be as large as the largest one,
         // and would compile to a 150 KB function for each caller.
         match self {
-            Operation::GetItem => get_item::run(context, body, out).boxed(),
-            Operation::PutItem => put_item::run(context, body, out).boxed(),
-            Operation::UpdateItem => update_item::run(context, body, out).boxed(),
-            Operation::DeleteItem => delete_item::run(context, body, out).boxed(),
-            Operation::Query => query::run(context, body, out).boxed(),
-            Operation::Scan => scan::run(context, body, out).boxed(),
-            Operation::SearchVectors => search_vectors::run(context, body, out).boxed(),
-            Operation::BatchGetItem => batch_get_item::run(context, body, out).boxed(),
-            Operation::BatchWriteItem => batch_write_item::run(context, body, out).boxed(),
-            Operation::ExecuteStatement => statements::execute(context, body, out).boxed(),
-            Operation::BatchExecuteStatement => statements::batch(context, body, out).boxed(),
-            Operation::TransactWriteItems => transactions::write(context, body, out).boxed(),
-            Operation::TransactGetItems => transactions::get(context, body, out).boxed(),
-            Operation::ExecuteTransaction => transactions::execute(context, body, out).boxed(),
-            Operation::CreateTable => create_table::run(context, body, out).boxed(),
-            Operation::DescribeTable => describe_table::run(context, body, out).boxed(),
-            Operation::ListTables => list_tables::run(context, body, out).boxed(),
-            Operation::DeleteTable => delete_table::run(context, body, out).boxed(),
-            Operation::UpdateTable => update_table::run(context, body, out).boxed(),
-            Operation::DescribeTimeToLive => ttl::describe(context, body, out).boxed(),
-            Operation::UpdateTimeToLive => ttl::update(context, body, out).boxed(),
-            Operation::GetResourcePolicy => policies::get(context, body, out).boxed(),
-            Operation::PutResourcePolicy => policies::put(context, body, out).boxed(),
-            Operation::DeleteResourcePolicy => policies::delete(context, body, out).boxed(),
-            Operation::ListTagsOfResource => tags::list(context, body, out).boxed(),
-            Operation::TagResource => tags::tag(context, body).boxed(),
-            Operation::UntagResource => tags::untag(context, body).boxed(),
-            Operation::ListStreams => streams::list(context, body, out).boxed(),
-            Operation::DescribeStream => streams::describe(context, body, out).boxed(),
-            Operation::GetShardIterator => streams::iterator(context, body, out).boxed(),
-            Operation::GetRecords => streams::records(context, body, out).boxed(),
-            Operation::DescribeContributorInsights => {
+            OperationKind::GetItem => get_item::run(context, body, out).boxed(),
+            OperationKind::PutItem => put_item::run(context, body, out).boxed(),
+            OperationKind::UpdateItem => update_item::run(context, body, out).boxed(),
+            OperationKind::DeleteItem => delete_item::run(context, body, out).boxed(),
+            OperationKind::Query => query::run(context, body, out).boxed(),
+            OperationKind::Scan => scan::run(context, body, out).boxed(),
+            OperationKind::SearchVectors => search_vectors::run(context, body, out).boxed(),
+            OperationKind::BatchGetItem => batch_get_item::run(context, body, out).boxed(),
+            OperationKind::BatchWriteItem => batch_write_item::run(context, body, out).boxed(),
+            OperationKind::ExecuteStatement => statements::execute(context, body, out).boxed(),
+            OperationKind::BatchExecuteStatement => statements::batch(context, body, out).boxed(),
+            OperationKind::TransactWriteItems => transactions::write(context, body, out).boxed(),
+            OperationKind::TransactGetItems => transactions::get(context, body, out).boxed(),
+            OperationKind::ExecuteTransaction => transactions::execute(context, body, out).boxed(),
+            OperationKind::CreateTable => create_table::run(context, body, out).boxed(),
+            OperationKind::DescribeTable => describe_table::run(context, body, out).boxed(),
+            OperationKind::ListTables => list_tables::run(context, body, out).boxed(),
+            OperationKind::DeleteTable => delete_table::run(context, body, out).boxed(),
+            OperationKind::UpdateTable => update_table::run(context, body, out).boxed(),
+            OperationKind::DescribeTimeToLive => ttl::describe(context, body, out).boxed(),
+            OperationKind::UpdateTimeToLive => ttl::update(context, body, out).boxed(),
+            OperationKind::GetResourcePolicy => policies::get(context, body, out).boxed(),
+            OperationKind::PutResourcePolicy => policies::put(context, body, out).boxed(),
+            OperationKind::DeleteResourcePolicy => policies::delete(context, body, out).boxed(),
+            OperationKind::ListTagsOfResource => tags::list(context, body, out).boxed(),
+            OperationKind::TagResource => tags::tag(context, body).boxed(),
+            OperationKind::UntagResource => tags::untag(context, body).boxed(),
+            OperationKind::ListStreams => streams::list(context, body, out).boxed(),
+            OperationKind::DescribeStream => streams::describe(context, body, out).boxed(),
+            OperationKind::GetShardIterator => streams::iterator(context, body, out).boxed(),
+            OperationKind::GetRecords => streams::records(context, body, out).boxed(),
+            OperationKind::DescribeContributorInsights => {
                 insights::describe(context, body, out).boxed()
             }
-            Operation::UpdateContributorInsights => insights::update(context, body, out).boxed(),
-            Operation::ListContributorInsights => insights::list(context, body, out).boxed(),
-            Operation::DescribeLimits => ready(account::limits(body, out)).boxed(),
-            Operation::DescribeEndpoints => ready(account::endpoints(context, body, out)).boxed(),
-            Operation::CreateBackup => backups::on_demand::create(context, body, out).boxed(),
-            Operation::DescribeBackup => backups::on_demand::describe(context, body, out).boxed(),
-            Operation::DeleteBackup => backups::on_demand::delete(context, body, out).boxed(),
-            Operation::ListBackups => backups::on_demand::list(context, body, out).boxed(),
-            Operation::DescribeContinuousBackups => {
+            OperationKind::UpdateContributorInsights => {
+                insights::update(context, body, out).boxed()
+            }
+            OperationKind::ListContributorInsights => insights::list(context, body, out).boxed(),
+            OperationKind::DescribeLimits => ready(account::limits(body, out)).boxed(),
+            OperationKind::DescribeEndpoints => {
+                ready(account::endpoints(context, body, out)).boxed()
+            }
+            OperationKind::CreateBackup => backups::on_demand::create(context, body, out).boxed(),
+            OperationKind::DescribeBackup => {
+                backups::on_demand::describe(context, body, out).boxed()
+            }
+            OperationKind::DeleteBackup => backups::on_demand::delete(context, body, out).boxed(),
+            OperationKind::ListBackups => backups::on_demand::list(context, body, out).boxed(),
+            OperationKind::DescribeContinuousBackups => {
                 backups::recovery::describe(context, body, out).boxed()
             }
-            Operation::UpdateContinuousBackups => {
+            OperationKind::UpdateContinuousBackups => {
                 backups::recovery::update(context, body, out).boxed()
             }
-            Operation::RestoreTableFromBackup => {
+            OperationKind::RestoreTableFromBackup => {
                 backups::restore::from_backup(context, body, out).boxed()
             }
-            Operation::RestoreTableToPointInTime => {
+            OperationKind::RestoreTableToPointInTime => {
                 backups::restore::to_point_in_time(context, body, out).boxed()
             }
-            Operation::ExportTableToPointInTime => {
+            OperationKind::ExportTableToPointInTime => {
                 backups::export::start(context, body, out).boxed()
             }
-            Operation::DescribeExport => backups::export::describe(context, body, out).boxed(),
-            Operation::ListExports => backups::export::list(context, body, out).boxed(),
-            Operation::ImportTable => backups::import::start(context, body, out).boxed(),
-            Operation::DescribeImport => backups::import::describe(context, body, out).boxed(),
-            Operation::ListImports => backups::import::list(context, body, out).boxed(),
+            OperationKind::DescribeExport => backups::export::describe(context, body, out).boxed(),
+            OperationKind::ListExports => backups::export::list(context, body, out).boxed(),
+            OperationKind::ImportTable => backups::import::start(context, body, out).boxed(),
+            OperationKind::DescribeImport => backups::import::describe(context, body, out).boxed(),
+            OperationKind::ListImports => backups::import::list(context, body, out).boxed(),
             other => unsupported::run(other, context, body, out).boxed(),
         }
     }
 }
 
-/// A [typed request](crate::requests), which [`Context::call`] can run.
+/// A [typed request](crate::requests), which [`OperationContext::call`] can run.
 #[async_trait]
 pub trait Execute: Serialize + Send + Sync + Sized {
     /// The operation's result. Its items are encoded (`kv_model::encoding::item`).
@@ -217,14 +222,14 @@ pub trait Execute: Serialize + Send + Sync + Sized {
     }
 
     /// Runs a request that satisfies [`Execute::INPUT`] and whose memory is reserved.
-    async fn execute(self, context: &Context<'_>) -> Result<Self::Output, Error>;
+    async fn execute(self, context: &OperationContext<'_>) -> Result<Self::Output, Error>;
 }
 
 /// The state of the request that an operation serves.
-pub struct Context<'c> {
+pub struct OperationContext<'c> {
     pub database: &'c Arc<dyn Database>,
     /// The operation that the client requested, even while other operations execute it.
-    pub operation: Operation,
+    pub operation: OperationKind,
     pub caller: Caller,
     /// What the caller's access key allows.
     pub permissions: &'c Permissions,
@@ -233,10 +238,14 @@ pub struct Context<'c> {
     pub endpoint: Option<&'c str>,
     pub deadline: Instant,
     /// The memory of the request. An operation adds what it reads.
-    pub memory: &'c Arc<Reservation>,
+    pub memory: &'c Arc<RequestMemory>,
 }
 
-impl Context<'_> {
+impl<'c> OperationContext<'c> {
+    fn catalog(&self) -> &'c dyn Catalog {
+        self.database.catalog()
+    }
+
     /// Sets the reservation to the memory that `body` needs, itself and decoded.
     ///
     /// # Errors
@@ -267,8 +276,8 @@ impl Context<'_> {
         request.execute(self).await
     }
 
-    /// Like [`Context::call`], for a request that a PartiQL statement was planned into. The
-    /// statement's reservation already covers it.
+    /// Like [`OperationContext::call`], for a request that a PartiQL statement was planned into.
+    /// The statement's reservation already covers it.
     async fn call_planned<R: Execute>(&self, request: R) -> Result<R::Output, Error> {
         input::check_typed(R::INPUT, &request)?;
         request.execute(self).await
@@ -293,7 +302,7 @@ impl Context<'_> {
     fn view(&self) -> describe::View<'_> {
         describe::View {
             region: self.region,
-            now_ms: self.database.now_ms(),
+            now_ms: self.catalog().now_ms(),
             is_billing_new: false,
             warm: describe::WarmStatus::All,
         }
@@ -310,8 +319,8 @@ impl Context<'_> {
         self.active_table(name, index, action, self.items()).await
     }
 
-    /// Like [`Context::whole_table`], for a request that names its items. The caller must pass each
-    /// of them to [`Context::authorize_row`].
+    /// Like [`OperationContext::whole_table`], for a request that names its items. The caller must
+    /// pass each of them to [`OperationContext::authorize_row`].
     async fn table_for_keys(&self, name: &str, action: &'static str) -> Result<Arc<Table>, Error> {
         self.active_table(name, None, action, Items::NotYetKnown)
             .await
@@ -338,7 +347,7 @@ impl Context<'_> {
     /// Waits for the latest metadata. Call this before validating a table change, so that stale
     /// metadata cannot cause a rejection.
     async fn catch_up(&self) -> Result<(), Error> {
-        Ok(self.database.catch_up(self.deadline).await?)
+        Ok(self.catalog().catch_up(self.deadline).await?)
     }
 
     /// Fetches the metadata changes that other nodes have acknowledged, so that a description
@@ -349,9 +358,9 @@ impl Context<'_> {
     async fn refresh(&self) -> Result<(), Error> {
         let now = Instant::now();
         let timeout = REFRESH_TIMEOUT.min(self.deadline.saturating_duration_since(now) / 2);
-        match self.database.latest_revision(now + timeout).await {
+        match self.catalog().latest_revision(now + timeout).await {
             Ok(revision) => Ok(self
-                .database
+                .catalog()
                 .await_revision(revision, self.deadline)
                 .await?),
             Err(api::Error::Unavailable(_) | api::Error::OutcomeUnknown(_)) => Ok(()),
@@ -391,15 +400,15 @@ impl Context<'_> {
         let other = self.other_owner(name, action)?;
         self.check_table(name, action)?;
         let (account, name) = (other.unwrap_or(&self.caller.account), table_name_of(name));
-        match self.database.table(account, name, self.deadline).await {
+        match self.catalog().table(account, name, self.deadline).await {
             Ok(table) => Ok(Some(table)),
             Err(api::Error::TableNotFound(_)) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Like [`Context::other_account`], but also checks the region, and that `action` may be used
-    /// across accounts.
+    /// Like [`OperationContext::other_account`], but also checks the region, and that `action` may
+    /// be used across accounts.
     fn other_owner<'n>(&self, name: &'n str, action: &str) -> Result<Option<&'n str>, Error> {
         self.check_region(name)?;
         let other = self.other_account(name);
@@ -460,7 +469,7 @@ impl Context<'_> {
 /// Runs the operation of a request in JSON whose memory is reserved, here or in the region that it
 /// is signed for.
 pub(crate) async fn run_admitted(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

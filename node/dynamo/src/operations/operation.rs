@@ -42,34 +42,34 @@ pub(super) enum Place {
     ResourceRegion,
 }
 
-/// Defines [`Operation`] from a table with one row per operation.
+/// Defines [`OperationKind`] from a table with one row per operation.
 macro_rules! operations {
     ($($operation:ident: $api:ident, $role:ident, $kind:ident, $place:ident;)*) => {
         /// A DynamoDB API operation.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Operation {
+        pub enum OperationKind {
             $($operation),*
         }
 
-        impl Operation {
-            pub const ALL: &[Operation] = &[$(Operation::$operation),*];
+        impl OperationKind {
+            pub const ALL: &[OperationKind] = &[$(OperationKind::$operation),*];
 
             pub fn name(self) -> &'static str {
                 match self {
-                    $(Operation::$operation => stringify!($operation)),*
+                    $(OperationKind::$operation => stringify!($operation)),*
                 }
             }
 
             pub(super) fn of_name(name: &[u8]) -> Option<Self> {
                 $(if name == stringify!($operation).as_bytes() {
-                    return Some(Operation::$operation);
+                    return Some(OperationKind::$operation);
                 })*
                 None
             }
 
             fn api(self) -> Api {
                 match self {
-                    $(Operation::$operation => Api::$api),*
+                    $(OperationKind::$operation => Api::$api),*
                 }
             }
 
@@ -77,19 +77,19 @@ macro_rules! operations {
             /// [`Role::Admin`] are the management operations of the audit log.
             pub fn role(self) -> Role {
                 match self {
-                    $(Operation::$operation => Role::$role),*
+                    $(OperationKind::$operation => Role::$role),*
                 }
             }
 
             fn kind(self) -> Kind {
                 match self {
-                    $(Operation::$operation => Kind::$kind),*
+                    $(OperationKind::$operation => Kind::$kind),*
                 }
             }
 
             pub(super) fn place(self) -> Place {
                 match self {
-                    $(Operation::$operation => Place::$place),*
+                    $(OperationKind::$operation => Place::$place),*
                 }
             }
         }
@@ -167,7 +167,7 @@ operations! {
     UpdateTableReplicaAutoScaling:       DynamoDb, Admin,     Other,       Node;
 }
 
-impl Operation {
+impl OperationKind {
     /// Parses an `X-Amz-Target` header.
     ///
     /// # Errors
@@ -180,7 +180,7 @@ impl Operation {
         } else {
             return Err(Error::UnknownOperation);
         };
-        let found = Operation::of_name(name).filter(|found| found.api() == api);
+        let found = OperationKind::of_name(name).filter(|found| found.api() == api);
         found.ok_or(Error::UnknownOperation)
     }
 
@@ -198,10 +198,10 @@ impl Operation {
         let are_revealed = matches!(self.kind(), Kind::ItemRead | Kind::PartiQl)
             || matches!(
                 self,
-                Operation::GetShardIterator
-                    | Operation::ExportTableToPointInTime
-                    | Operation::RestoreTableFromBackup
-                    | Operation::RestoreTableToPointInTime
+                OperationKind::GetShardIterator
+                    | OperationKind::ExportTableToPointInTime
+                    | OperationKind::RestoreTableFromBackup
+                    | OperationKind::RestoreTableToPointInTime
             );
         if are_revealed || self.role() > Role::ReadOnly {
             Items::All { are_revealed }
@@ -214,16 +214,16 @@ impl Operation {
     pub(super) fn is_on_all_tables(self) -> bool {
         matches!(
             self,
-            Operation::ListTables
-                | Operation::ListStreams
-                | Operation::ListBackups
-                | Operation::ListExports
-                | Operation::ListImports
-                | Operation::ListContributorInsights
-                | Operation::ListGlobalTables
-                | Operation::ListBulkOperations
-                | Operation::DescribeLimits
-                | Operation::DescribeEndpoints
+            OperationKind::ListTables
+                | OperationKind::ListStreams
+                | OperationKind::ListBackups
+                | OperationKind::ListExports
+                | OperationKind::ListImports
+                | OperationKind::ListContributorInsights
+                | OperationKind::ListGlobalTables
+                | OperationKind::ListBulkOperations
+                | OperationKind::DescribeLimits
+                | OperationKind::DescribeEndpoints
         )
     }
 

@@ -12,8 +12,8 @@ use kv_model::encoding::key::Range;
 use kv_model::json::write_item;
 use kv_model::value::Item;
 
-use super::Context;
-use super::target::Target;
+use super::OperationContext;
+use super::target::ReadTarget;
 use crate::capacity::{self, Consumed, Kind, Report};
 use crate::error::Error;
 use crate::memory::ItemWriter;
@@ -103,8 +103,8 @@ impl PageRequest {
 /// # Errors
 /// Errors from the database, or a throttling error if memory is exhausted.
 pub async fn read_page(
-    context: &Context<'_>,
-    target: Target<'_>,
+    context: &OperationContext<'_>,
+    target: ReadTarget<'_>,
     page_request: PageRequest,
 ) -> Result<PageResponse, Error> {
     let mut start = start_of(page_request.range.start);
@@ -209,11 +209,11 @@ impl PageOutput {
     /// `table` is the name or ARN from the request, which the response repeats.
     pub(super) fn new(
         page: PageResponse,
-        target: Target<'_>,
+        target: ReadTarget<'_>,
         table: &str,
         count_only: bool,
         (report, consistency): (Report, Consistency),
-    ) -> Self {
+    ) -> Result<Self, Error> {
         let strong = consistency == Consistency::Strong;
         let units = capacity::read_units(page.bytes, strong);
         let mut consumed = Consumed::new(report, table, units);
@@ -226,17 +226,22 @@ impl PageOutput {
             consumed.units = page.fetched as f64 * if strong { 1.0 } else { 0.5 };
             consumed.add_index(&index.schema.name, kind, units);
         }
-        PageOutput {
+        let last_key = page.last.as_ref().map(|row| target.key_of_row(row));
+        Ok(PageOutput {
             count: page.count,
             scanned: page.scanned,
             scanned_bytes: page.charged_bytes(),
-            last_key: page.last.as_ref().and_then(|row| target.key_of_row(row)),
+            last_key: last_key.transpose()?,
             items: (!count_only).then_some(page.items),
             consumed,
-        }
+        })
     }
 
-    pub(super) fn write_json(&self, context: &Context<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
+    pub(super) fn write_json(
+        &self,
+        context: &OperationContext<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Error> {
         let mut writer = ItemWriter::new(context.memory);
         output::object(out, |o| {
             o.number("Count", self.count);

@@ -23,7 +23,7 @@ use kv_frontend::Client;
 use kv_model::encoding::key::{RowKey, decode_tuple};
 use kv_model::value::AttributeValue;
 
-use super::{Context, Operation};
+use super::{OperationContext, OperationKind};
 use crate::auth::digits_of;
 use crate::error::Error;
 use crate::input::table_name_of;
@@ -112,7 +112,7 @@ impl Permissions {
     }
 }
 
-impl Context<'_> {
+impl OperationContext<'_> {
     /// Checks that the key may request the operation at all. A denial names `table`.
     pub(super) fn check_role(&self, table: Option<&str>) -> Result<(), Error> {
         let (grant, action) = (&self.permissions.grant, self.operation.name());
@@ -120,7 +120,7 @@ impl Context<'_> {
             return Err(self.denied_by_role(action, table));
         }
         // An import can read the export of any table.
-        if self.operation == Operation::ImportTable {
+        if self.operation == OperationKind::ImportTable {
             if grant.is_limited() {
                 return Err(self.denied(action, None, "is limited to some tables"));
             }

@@ -7,7 +7,7 @@ use kv_api::quotas;
 use kv_api::tables::{PolicyChange, Stream, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
-use super::{Context, read, table_error};
+use super::{OperationContext, read, table_error};
 use crate::auth::digits_of;
 use crate::describe::label;
 use crate::error::Error;
@@ -94,7 +94,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    async fn find(&self, context: &Context<'_>, arn: &str) -> Result<Found, Error> {
+    async fn find(&self, context: &OperationContext<'_>, arn: &str) -> Result<Found, Error> {
         let action = context.operation.name();
         // Remove the stream suffix to get the table's ARN.
         let of_table = arn.split("/stream/").next().unwrap_or(arn);
@@ -125,7 +125,11 @@ impl<'a> Resource<'a> {
     }
 }
 
-pub async fn put(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn put(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated("PutResourcePolicy")?, body)?;
     let resource = Resource::of(&request.resource_arn, context.region)?;
     let sent = request.policy.as_deref().unwrap_or_default();
@@ -153,7 +157,7 @@ pub async fn put(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     let expected = request.expected_revision_id.as_deref();
     // A revision is the time in milliseconds since 1970 (ack-api-quirks, DDB-TABLE-207). Nodes may
     // propose equal or older times, so the metadata group raises it above all earlier revisions.
-    let revision = context.database.now_ms();
+    let revision = context.catalog().now_ms();
     let text = canonical(sent);
     let change = PolicyChange {
         stream: found.id(),
@@ -175,7 +179,11 @@ pub async fn put(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
-pub async fn get(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn get(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated("GetResourcePolicy")?, body)?;
     let resource = Resource::of(&request.resource_arn, context.region)?;
     let found = resource.find(context, &request.resource_arn).await?;
@@ -188,7 +196,11 @@ pub async fn get(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
-pub async fn delete(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn delete(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated("DeleteResourcePolicy")?, body)?;
     let resource = Resource::of(&request.resource_arn, context.region)?;
     context.catch_up().await?;
@@ -211,7 +223,7 @@ pub async fn delete(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Re
 }
 
 async fn apply(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     found: &Found,
     policy: PolicyChange,
     expected: Option<&str>,
@@ -225,7 +237,7 @@ async fn apply(
     };
     let name = &found.table.name;
     let done = context
-        .database
+        .catalog()
         .update_table(&context.caller, name, change, context.deadline)
         .await;
     done.map_err(|error| match error {

@@ -6,7 +6,7 @@ use kv_model::encoding::item;
 use kv_model::value::{Item, check_item};
 
 use super::write::{Surface, WriteOutput, check_returns_old, parameters, read_write};
-use super::{Context, Execute};
+use super::{Execute, OperationContext};
 use crate::error::Error;
 use crate::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
 use crate::input::{PUT_ITEM, Structure};
@@ -14,12 +14,12 @@ use crate::requests::PutItem;
 use crate::{keys, legacy, values};
 
 /// The parts of a request that can be validated without the table.
-struct Parsed {
+struct ParsedPut {
     new: Item,
     expressions: WriteExpressions,
 }
 
-impl Parsed {
+impl ParsedPut {
     fn of(request: &mut PutItem<'_>, surface: Surface) -> Result<Self, Error> {
         let layer = surface.layer();
         let legacy_parameters = [
@@ -53,14 +53,17 @@ impl Parsed {
             values: request.expression_attribute_values.take(),
         };
         let expressions = WriteExpressions::new(sent, (None, expected), layer, surface.limits())?;
-        Ok(Parsed { new, expressions })
+        Ok(ParsedPut { new, expressions })
     }
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
-    let (request, parsed) = read_write(&PUT_ITEM, body, Parsed::of)?;
-    apply(context, &request, parsed).await?.write_json(out);
-    Ok(())
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let (request, parsed) = read_write(&PUT_ITEM, body, ParsedPut::of)?;
+    apply(context, &request, parsed).await?.write_json(out)
 }
 
 #[async_trait]
@@ -72,18 +75,18 @@ impl Execute for PutItem<'_> {
         Some(&self.table_name)
     }
 
-    async fn execute(mut self, context: &Context<'_>) -> Result<WriteOutput, Error> {
+    async fn execute(mut self, context: &OperationContext<'_>) -> Result<WriteOutput, Error> {
         let surface = Surface::of(context);
         let parsed =
-            Parsed::of(&mut self, surface).map_err(|error| surface.add_error_count(error))?;
+            ParsedPut::of(&mut self, surface).map_err(|error| surface.add_error_count(error))?;
         apply(context, &self, parsed).await
     }
 }
 
 async fn apply(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     request: &PutItem<'_>,
-    Parsed { new, expressions }: Parsed,
+    ParsedPut { new, expressions }: ParsedPut,
 ) -> Result<WriteOutput, Error> {
     let table = context
         .table_for_keys(&request.table_name, "PutItem")

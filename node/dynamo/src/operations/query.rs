@@ -7,8 +7,8 @@ use kv_model::expression::{Condition, KeyClauses, Limits};
 use kv_model::value::Item;
 
 use super::pages::{self, PAGE_BYTES, PageOutput, PageRequest, check_select};
-use super::target::{Target, start_key_out_of_range};
-use super::{Context, Execute, consistency, read, tenants};
+use super::target::{ReadTarget, start_key_out_of_range};
+use super::{Execute, OperationContext, consistency, read, tenants};
 use crate::capacity::Report;
 use crate::error::Error;
 use crate::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
@@ -18,14 +18,18 @@ use crate::requests::Query;
 use crate::values::{self, Layer};
 
 /// The parsed expressions and start key of a request.
-struct Parsed {
+struct ParsedQuery {
     clauses: KeyClauses,
     filter: Option<(Condition, Expression)>,
     selection: Option<Selection>,
     start_key: Option<Item>,
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let page = query(context, read(&QUERY, body)?, PAGE_BYTES).await?;
     page.write_json(context, out)
 }
@@ -35,14 +39,14 @@ impl Execute for Query<'_> {
     type Output = PageOutput;
     const INPUT: &'static Structure = &QUERY;
 
-    async fn execute(self, context: &Context<'_>) -> Result<PageOutput, Error> {
+    async fn execute(self, context: &OperationContext<'_>) -> Result<PageOutput, Error> {
         query(context, self, PAGE_BYTES).await
     }
 }
 
 /// Runs a query that scans at most `max_bytes`.
 pub(super) async fn query(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     mut request: Query<'_>,
     max_bytes: u64,
 ) -> Result<PageOutput, Error> {
@@ -62,14 +66,14 @@ pub(super) async fn query(
     let table = context
         .active_table(name, index, "Query", Items::NotYetKnown)
         .await?;
-    let Parsed {
+    let ParsedQuery {
         clauses,
         filter,
         selection,
         start_key,
     } = parsed;
     let consistency = consistency(request.consistent_read);
-    let target = Target::of(&table, index, consistency)?;
+    let target = ReadTarget::of(&table, index, consistency)?;
     if request.key_conditions.is_some() {
         legacy::check_key_conditions(&clauses, target.has_multi_attribute_key())?;
     }
@@ -130,6 +134,7 @@ pub(super) async fn query(
     if target.is_eventual() {
         let database = context.database;
         database
+            .catalog()
             .wait_for_indexes(table.id.0, context.deadline)
             .await;
     }
@@ -150,13 +155,7 @@ pub(super) async fn query(
         page.last = None;
     }
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    Ok(PageOutput::new(
-        page,
-        target,
-        name,
-        count_only,
-        (report, consistency),
-    ))
+    PageOutput::new(page, target, name, count_only, (report, consistency))
 }
 
 /// Validates the combination of parameters.
@@ -236,7 +235,7 @@ pub(super) fn start_key(
     }
 }
 
-fn parse(request: &mut Query<'_>, limits: Limits) -> Result<Parsed, Error> {
+fn parse(request: &mut Query<'_>, limits: Limits) -> Result<ParsedQuery, Error> {
     let from_attributes = request
         .attributes_to_get
         .as_deref()
@@ -279,7 +278,7 @@ fn parse(request: &mut Query<'_>, limits: Limits) -> Result<Parsed, Error> {
         (None, Some(clauses)) => clauses,
         (None, None) => return Err(no_key_condition()),
     };
-    Ok(Parsed {
+    Ok(ParsedQuery {
         clauses,
         filter,
         selection,

@@ -13,7 +13,7 @@ use kv_api::tables::{NewTable, Tag};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout_at;
 
-use super::Context;
+use super::OperationContext;
 use crate::error::Error;
 
 /// The resources of which a new table takes some.
@@ -59,7 +59,7 @@ fn describe(resource: Resource) -> (&'static str, &'static str) {
     }
 }
 
-impl Context<'_> {
+impl OperationContext<'_> {
     /// Checks that the key has not used up its part of `resources`. Keep the result until the
     /// change is in the metadata.
     ///
@@ -72,7 +72,7 @@ impl Context<'_> {
         self.check_quotas_with(resources, 0).await
     }
 
-    /// Like [`Context::check_quotas`], for a new table.
+    /// Like [`OperationContext::check_quotas`], for a new table.
     pub(super) async fn check_quotas_for(
         &self,
         table: &NewTable,
@@ -80,7 +80,7 @@ impl Context<'_> {
     ) -> Result<Option<OwnedMutexGuard<()>>, Error> {
         let indexes = table.indexes.iter().filter(|index| !index.local);
         let partitions = u64::from(table.partitions) + indexes.count() as u64;
-        let replicas = partitions * u64::from(self.database.replication_factor().unwrap_or(1));
+        let replicas = partitions * u64::from(self.catalog().replication_factor().unwrap_or(1));
         self.check_quotas_with(&[&NEW_TABLE, more].concat(), replicas)
             .await
     }
@@ -103,7 +103,7 @@ impl Context<'_> {
             covers: &|table| grant.covers(table),
         };
         for &resource in resources {
-            let Some(Usage { used, capacity }) = self.database.usage(owner, resource) else {
+            let Some(Usage { used, capacity }) = self.catalog().usage(owner, resource) else {
                 continue;
             };
             let quota = (capacity * u64::from(percent)).div_ceil(100);
@@ -132,7 +132,7 @@ impl Context<'_> {
         if !self.permissions.grant().is_limited() {
             return Ok(());
         }
-        let factor = self.database.replication_factor();
+        let factor = self.catalog().replication_factor();
         // The metadata rejects invalid tags with a better message.
         let obstacles = |tags| match Replication::from_tags(tags) {
             Ok(Some(replication)) => replication.obstacles_to_maintenance(factor),

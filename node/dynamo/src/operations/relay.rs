@@ -11,9 +11,9 @@ use http::StatusCode;
 use kv_access::Role;
 use kv_api::proxy::{Proxy, RelayedCall, RelayedResponse};
 use kv_api::{Database, RequestClass};
-use kv_frontend::Reservation;
+use kv_frontend::RequestMemory;
 
-use super::{Context, Operation, Permissions};
+use super::{OperationContext, OperationKind, Permissions};
 use crate::error::Error;
 
 /// Sends a request to a node, and writes its response to `out`.
@@ -22,7 +22,7 @@ use crate::error::Error;
 /// The node's error, or the reason why no node responded.
 pub(crate) async fn relay(
     proxy: &dyn Proxy,
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -55,7 +55,7 @@ pub async fn run_relayed(
     database: &Arc<dyn Database>,
     call: RelayedCall,
     deadline: Instant,
-    memory: &Arc<Reservation>,
+    memory: &Arc<RequestMemory>,
 ) -> RelayedResponse {
     let mut out = Vec::new();
     let result = run(database, call, deadline, memory, &mut out).await;
@@ -80,14 +80,14 @@ async fn run(
     database: &Arc<dyn Database>,
     mut call: RelayedCall,
     deadline: Instant,
-    memory: &Arc<Reservation>,
+    memory: &Arc<RequestMemory>,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     // Items must take the path on which the proxy invalidates its own cache.
-    let operation = Operation::of_name(call.operation.as_bytes());
+    let operation = OperationKind::of_name(call.operation.as_bytes());
     let operation = operation.filter(|operation| !operation.runs_in_proxy());
     call.caller.class = RequestClass::Foreground.into();
-    let context = Context {
+    let context = OperationContext {
         database,
         operation: operation.ok_or(Error::UnknownOperation)?,
         caller: call.caller,

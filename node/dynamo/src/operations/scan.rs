@@ -9,8 +9,8 @@ use kv_model::expression::{self, Kind, Reason};
 
 use super::pages::{self, PAGE_BYTES, PageOutput, PageRequest, check_select};
 use super::query::start_key;
-use super::target::Target;
-use super::{Context, Execute, consistency, read};
+use super::target::ReadTarget;
+use super::{Execute, OperationContext, consistency, read};
 use crate::capacity::Report;
 use crate::error::Error;
 use crate::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
@@ -26,7 +26,11 @@ struct Segment {
     total: u32,
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let page = scan(context, read(&SCAN, body)?).await?;
     page.write_json(context, out)
 }
@@ -36,12 +40,12 @@ impl Execute for Scan<'_> {
     type Output = PageOutput;
     const INPUT: &'static Structure = &SCAN;
 
-    async fn execute(self, context: &Context<'_>) -> Result<PageOutput, Error> {
+    async fn execute(self, context: &OperationContext<'_>) -> Result<PageOutput, Error> {
         scan(context, self).await
     }
 }
 
-async fn scan(context: &Context<'_>, mut request: Scan<'_>) -> Result<PageOutput, Error> {
+async fn scan(context: &OperationContext<'_>, mut request: Scan<'_>) -> Result<PageOutput, Error> {
     let legacy_parameters = [
         ("AttributesToGet", request.attributes_to_get.is_some()),
         ("ScanFilter", request.scan_filter.is_some()),
@@ -104,7 +108,7 @@ async fn scan(context: &Context<'_>, mut request: Scan<'_>) -> Result<PageOutput
         .whole_table(&request.table_name, request.index_name.as_deref(), "Scan")
         .await?;
     let consistency = consistency(request.consistent_read);
-    let target = Target::of_scan(&table, request.index_name.as_deref(), consistency)?;
+    let target = ReadTarget::of_scan(&table, request.index_name.as_deref(), consistency)?;
     if let Some((filter, _)) = &filter {
         check_condition_keys(filter, &table)?;
     }
@@ -148,19 +152,14 @@ async fn scan(context: &Context<'_>, mut request: Scan<'_>) -> Result<PageOutput
     if target.is_eventual() {
         let database = context.database;
         database
+            .catalog()
             .wait_for_indexes(table.id.0, context.deadline)
             .await;
     }
     let page = pages::read_page(context, target, page_request).await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let name = &request.table_name;
-    Ok(PageOutput::new(
-        page,
-        target,
-        name,
-        count_only,
-        (report, consistency),
-    ))
+    PageOutput::new(page, target, name, count_only, (report, consistency))
 }
 
 /// Appends the size to the error for an oversized filter. DynamoDB does this only for `Scan`.
@@ -199,7 +198,7 @@ impl Segment {
         }
     }
 
-    fn rows(self, target: Target<'_>) -> Range {
+    fn rows(self, target: ReadTarget<'_>) -> Range {
         let next = self.index + 1;
         let end = (next < self.total).then(|| self.first_token(next));
         target.tokens(self.first_token(self.index), end)

@@ -32,7 +32,7 @@ use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::{Context, pages};
+use super::{OperationContext, pages};
 use crate::capacity::Report;
 use crate::error::Error;
 use crate::expressions::{Expressions, Selection, check_parameters};
@@ -40,7 +40,7 @@ use crate::input::{self, Names, Structure, Text, Values, of_generated};
 use crate::memory::ItemWriter;
 use crate::values::Layer;
 use crate::{output, values};
-use kv_frontend::Reservation;
+use kv_frontend::RequestMemory;
 
 /// The maximum total size of the results, as for `BatchGetItem`.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -110,7 +110,11 @@ struct Search {
     selection: Option<Selection>,
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let mut request = read(of_generated(context.operation.name())?, body)?;
     let search = parse(&mut request)?;
     let index_name = &*request.index_name;
@@ -122,6 +126,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     let page = whole_page(index, hash, &search)?;
     let database = context.database;
     database
+        .catalog()
         .wait_for_indexes(table.id.0, context.deadline)
         .await;
     let (nearest, bytes) = nearest(context, page, schema, &search).await?;
@@ -366,7 +371,7 @@ fn whole_page(
 /// scanned. Only the first page in flight is essential. The search does without the others if
 /// memory is short or if one of them is throttled.
 async fn nearest(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     whole: Page,
     schema: &VectorSchema,
     search: &Search,
@@ -391,7 +396,7 @@ async fn nearest(
                 }
                 pages_reserved += 1;
             }
-            let page = scan.next_page(|row| context.database.partition_end(row));
+            let page = scan.next_page(|row| context.catalog().partition_end(row));
             let Some(page) = page else { break };
             let (rows, is_extra) = (page.start.clone()..page.end.clone(), !in_flight.is_empty());
             in_flight.push(async move { (rows, is_extra, context.page(page).await) });
@@ -423,12 +428,11 @@ async fn nearest(
 }
 
 fn decode_error(error: kv_model::encoding::Error) -> Error {
-    tracing::error!(%error, "failed to decode a vector index entry");
-    Error::Internal("Internal server error".into())
+    Error::undecodable("index entry", error)
 }
 
 fn write_response(
-    memory: &Reservation,
+    memory: &RequestMemory,
     nearest: Vec<Candidate>,
     bytes: u64,
     schema: &VectorSchema,

@@ -18,8 +18,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 
 use super::pages::PAGE_BYTES;
-use super::target::Target;
-use super::{Context, get_item, query, read};
+use super::target::ReadTarget;
+use super::{OperationContext, get_item, query, read};
 use crate::capacity::{self, Consumed, Report};
 use crate::error::{Error, write_message};
 use crate::input::{
@@ -127,7 +127,11 @@ impl Request<'_> {
     }
 }
 
-pub async fn execute(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn execute(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&EXECUTE_STATEMENT, body)?;
     let statement = request.parse()?;
     if let Statement::Select(select) = &statement {
@@ -137,15 +141,18 @@ pub async fn execute(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> R
     let action = planned_write(context, &statement, &options).await?;
     let (attributes, consumed) = write(context, &statement, action, &options).await;
     let attributes = attributes?;
+    let mut result = Ok(());
     output::object(out, |o| {
-        o.array("Items", attributes.as_deref(), output::item);
+        o.array("Items", attributes.as_deref(), |item, out| {
+            result = output::item(item, out);
+        });
         capacity::write(o, consumed.as_ref());
     });
-    Ok(())
+    result
 }
 
 pub(super) async fn keys(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     table: &str,
     index: Option<&str>,
     action: &'static str,
@@ -155,13 +162,17 @@ pub(super) async fn keys(
     let table = context
         .active_table(table, index, action, Items::NotYetKnown)
         .await?;
-    let target = Target::of_statement(&table, index, consistency)?;
+    let target = ReadTarget::of_statement(&table, index, consistency)?;
     let (hash, range) = target.keys();
     Ok(Keys { hash, range })
 }
 
 /// Returns the key attributes of the table or index that a `SELECT` reads.
-async fn keys_of(context: &Context<'_>, select: &Select, consistent: bool) -> Result<Keys, Error> {
+async fn keys_of(
+    context: &OperationContext<'_>,
+    select: &Select,
+    consistent: bool,
+) -> Result<Keys, Error> {
     let consistency = if consistent {
         Consistency::Strong
     } else {
@@ -206,7 +217,7 @@ pub(super) fn strip_expression_names(error: Error) -> Error {
 }
 
 async fn execute_select(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     request: &Request<'_>,
     select: &Select,
     out: &mut Vec<u8>,
@@ -287,7 +298,7 @@ async fn execute_select(
 
 /// Plans a write statement.
 async fn planned_write<'w>(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     statement: &Statement,
     options: &RequestOptions<'w>,
 ) -> Result<WriteAction<'w>, Error> {
@@ -328,7 +339,7 @@ async fn planned_write<'w>(
 /// Runs a planned write. Returns the attributes that the statement asks for, and the consumed
 /// capacity, which a failed condition has too.
 async fn write(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     statement: &Statement,
     action: WriteAction<'_>,
     options: &RequestOptions<'_>,
@@ -429,7 +440,7 @@ fn write_projected(
     };
     let item = match item::decode(encoded) {
         Ok(item) => item,
-        Err(error) => return writer.write(0, out, |_| Err(internal(error))),
+        Err(error) => return writer.write(0, out, |_| Err(Error::undecodable("item", error))),
     };
     let shown: BTreeMap<_, _> = paths.iter().filter_map(|path| pick(&item, path)).collect();
     // Paths may overlap, so the result can be many times as large as the item. Each member is
@@ -464,7 +475,11 @@ fn pick<'i>(item: &'i Item, path: &Path) -> Option<(String, &'i AttributeValue)>
     Some((path.shown(), value))
 }
 
-pub async fn batch(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn batch(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: BatchRequest<'_> = read(&BATCH_EXECUTE_STATEMENT, body)?;
     let statements: Vec<Result<Statement, Error>> =
         request.statements.iter().map(Request::parse).collect();
@@ -502,7 +517,7 @@ pub async fn batch(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Res
         let (region, deadline) = (context.region.to_owned(), context.deadline);
         let memory = context.memory.clone();
         tasks.spawn(async move {
-            let context = Context {
+            let context = OperationContext {
                 database: &database,
                 operation,
                 caller,
@@ -557,7 +572,7 @@ pub async fn batch(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Res
 /// Rejects a batch that contains an item twice, as DynamoDB Local 2.6 does. Invalid statements are
 /// skipped here, because each gets its own error in the response.
 async fn check_distinct(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     statements: &[Result<Statement, Error>],
 ) -> Result<(), Error> {
     let mut rows = BTreeSet::new();
@@ -618,7 +633,7 @@ impl From<Error> for Failure {
 }
 
 async fn batch_one(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     statement: Statement,
     options: &RequestOptions<'_>,
 ) -> Result<Success, Failure> {
@@ -642,7 +657,7 @@ async fn batch_one(
             let action = action.map_err(Failure::from_planning)?;
             let (attributes, consumed) = write(context, statement, action, options).await;
             match attributes {
-                Ok(Some(attributes)) => output::item(&attributes, &mut json),
+                Ok(Some(attributes)) => output::item(&attributes, &mut json)?,
                 Ok(None) => {}
                 Err(error) => {
                     return Err(Failure {
@@ -687,7 +702,7 @@ fn write_response(table: &str, outcome: &Result<Success, Failure>, out: &mut Vec
                 if let Error::ConditionalCheckFailed { item: Some(item) } = error
                     && has_room
                 {
-                    o.value("Item", |out| output::item(item, out));
+                    o.value("Item", |out| output::checked_item(item, out));
                 }
             }),
         }
@@ -700,7 +715,7 @@ fn write_response(table: &str, outcome: &Result<Success, Failure>, out: &mut Vec
 
 /// Plans a `SELECT` in a batch.
 async fn planned_get<'w>(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     select: &Select,
     options: &RequestOptions<'w>,
 ) -> Result<GetItem<'w>, Error> {

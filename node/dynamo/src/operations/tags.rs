@@ -10,7 +10,7 @@ use kv_api::table_settings::TAGS_MAX;
 use kv_api::tables::{self, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
-use super::{Context, read, table_error};
+use super::{OperationContext, read, table_error};
 use crate::error::Error;
 use crate::input::{RESOURCE_ARN, Text, of_generated, table_name_of};
 use crate::output;
@@ -122,7 +122,7 @@ pub(super) fn validate(sent: &[Tag<'_>]) -> Result<Vec<tables::Tag>, Error> {
     Ok(tags)
 }
 
-pub async fn tag(context: &Context<'_>, body: &[u8]) -> Result<(), Error> {
+pub async fn tag(context: &OperationContext<'_>, body: &[u8]) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated("TagResource")?, body)?;
     check_arn(&request.resource_arn, context.region)?;
     if request.tags.is_empty() {
@@ -149,7 +149,7 @@ pub async fn tag(context: &Context<'_>, body: &[u8]) -> Result<(), Error> {
     apply(context, &table, change).await
 }
 
-pub async fn untag(context: &Context<'_>, body: &[u8]) -> Result<(), Error> {
+pub async fn untag(context: &OperationContext<'_>, body: &[u8]) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated("UntagResource")?, body)?;
     check_arn(&request.resource_arn, context.region)?;
     if request.tag_keys.is_empty() {
@@ -172,7 +172,11 @@ pub async fn untag(context: &Context<'_>, body: &[u8]) -> Result<(), Error> {
     apply(context, &table, change).await
 }
 
-pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn list(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&RESOURCE_ARN, body)?;
     let arn = &*request.resource_arn;
     check_arn(arn, context.region)?;
@@ -213,7 +217,7 @@ fn check_arn(arn: &str, region: &str) -> Result<(), Error> {
     }
 }
 
-async fn table(context: &Context<'_>, arn: &str) -> Result<Arc<Table>, Error> {
+async fn table(context: &OperationContext<'_>, arn: &str) -> Result<Arc<Table>, Error> {
     context
         .whole_table(arn, None, context.operation.name())
         .await
@@ -226,7 +230,7 @@ async fn table(context: &Context<'_>, arn: &str) -> Result<Arc<Table>, Error> {
 }
 
 async fn apply(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     table: &Table,
     settings: TableSettingsChange,
 ) -> Result<(), Error> {
@@ -240,6 +244,7 @@ async fn apply(
     };
     let database = context.database;
     let done = database
+        .catalog()
         .update_table(
             &context.caller_as_owner(table),
             &table.name,

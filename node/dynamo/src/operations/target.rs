@@ -17,7 +17,7 @@ use crate::keys;
 
 /// A table, or one of its indexes.
 #[derive(Clone, Copy, Debug)]
-pub struct Target<'t> {
+pub struct ReadTarget<'t> {
     pub table: &'t Table,
     pub index: Option<&'t Index>,
 }
@@ -59,7 +59,7 @@ fn no_scan() -> Error {
     Error::validation("Scan operation not supported on this index type")
 }
 
-impl<'t> Target<'t> {
+impl<'t> ReadTarget<'t> {
     /// Like [`Self::of`], for a scan, which checks for a vector index first.
     ///
     /// # Errors
@@ -128,7 +128,7 @@ impl<'t> Target<'t> {
         consistency: Consistency,
     ) -> Result<Self, Unreadable> {
         let Some(name) = index else {
-            return Ok(Target { table, index: None });
+            return Ok(ReadTarget { table, index: None });
         };
         let index = table
             .index(name)
@@ -145,7 +145,7 @@ impl<'t> Target<'t> {
                 return Err(Unreadable::Creating);
             }
         }
-        Ok(Target {
+        Ok(ReadTarget {
             table,
             index: Some(index),
         })
@@ -448,12 +448,13 @@ impl<'t> Target<'t> {
         Ok(())
     }
 
-    /// Returns the key of a row, or `None` if the row key cannot be decoded.
-    pub fn key_of_row(&self, row: &[u8]) -> Option<Item> {
-        match self.index {
-            Some(index) => index.schema.key_of_row(&self.table.schema, row).ok(),
+    /// Returns the key of a row.
+    pub fn key_of_row(&self, row: &[u8]) -> Result<Item, Error> {
+        let key = match self.index {
+            Some(index) => index.schema.key_of_row(&self.table.schema, row),
             None => keys::key_of_row(&self.table.schema, row),
-        }
+        };
+        key.map_err(|error| Error::undecodable("key", error))
     }
 }
 

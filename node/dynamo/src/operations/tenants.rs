@@ -8,21 +8,25 @@ use kv_api::PageResponse;
 use kv_model::encoding::item;
 use kv_model::expression::{Condition, Work};
 
-use super::Context;
+use super::OperationContext;
 use super::pages::{self, PageRequest};
-use super::target::{Bound, Target};
+use super::target::{Bound, ReadTarget};
 use crate::error::Error;
 use crate::expressions::Selection;
 use crate::policy::{Part, leading_key};
 
-fn part_of(target: Target<'_>) -> Part<'_> {
+fn part_of(target: ReadTarget<'_>) -> Part<'_> {
     target
         .index
         .map_or(Part::Table, |index| Part::Index(&index.schema.name))
 }
 
 /// Authorizes a key condition. Returns whether the page must be read with [`read_page`].
-pub fn authorize(context: &Context<'_>, target: Target<'_>, bound: &Bound) -> Result<bool, Error> {
+pub fn authorize(
+    context: &OperationContext<'_>,
+    target: ReadTarget<'_>,
+    bound: &Bound,
+) -> Result<bool, Error> {
     if !context.is_limited_by_keys(target.table) {
         return Ok(false);
     }
@@ -42,8 +46,8 @@ pub fn authorize(context: &Context<'_>, target: Target<'_>, bound: &Bound) -> Re
 /// The filter and the projection run here, after the check. Otherwise they could hide an entry's
 /// key while its attributes or its count are revealed.
 pub async fn read_page(
-    context: &Context<'_>,
-    target: Target<'_>,
+    context: &OperationContext<'_>,
+    target: ReadTarget<'_>,
     request: PageRequest,
     filter: Option<&Condition>,
     selection: Option<&Selection>,
@@ -56,10 +60,10 @@ pub async fn read_page(
     };
     let mut page = pages::read_page(context, target, whole).await?;
     let (table, part) = (target.table, part_of(target));
-    let internal = |error: kv_model::encoding::Error| Error::Internal(error.to_string());
+    let internal = |error| Error::undecodable("index entry", error);
     // A page can end at an entry that it does not return.
     if let Some(row) = &page.last {
-        let key = target.key_of_row(row).unwrap_or_default();
+        let key = target.key_of_row(row)?;
         context.authorize_key(table, part, "Query", key.get(&table.schema.hash.name))?;
     }
     for entry in std::mem::take(&mut page.items) {

@@ -4,7 +4,7 @@ use kv_api::tables::{TableChange, TableStatus};
 use serde::Deserialize;
 
 use super::describe_table::Request;
-use super::{Context, read, table_error};
+use super::{OperationContext, read, table_error};
 use crate::error::Error;
 use crate::input::{Bool, TABLE_NAME_ONLY, Text, UPDATE_TIME_TO_LIVE};
 use crate::output;
@@ -26,7 +26,11 @@ struct Specification<'a> {
     attribute_name: Text<'a>,
 }
 
-pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn update(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Update<'_> = read(&UPDATE_TIME_TO_LIVE, body)?;
     context.catch_up().await?;
     let table = context.table(&request.table_name).await?;
@@ -65,7 +69,7 @@ pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Re
         ..Default::default()
     };
     context
-        .database
+        .catalog()
         .update_table(&context.caller, &table.name, change, context.deadline)
         .await
         .map_err(|error| table_error(error, &table.name))?;
@@ -78,7 +82,11 @@ pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Re
     Ok(())
 }
 
-pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn describe(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
     let table = context.table(&request.table_name).await?;
     output::object(out, |o| {

@@ -7,7 +7,7 @@
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::{Context, Operation};
+use super::{OperationContext, OperationKind};
 use crate::error::Error;
 use crate::input::{self, Text, of_generated, table_name_of};
 use crate::output;
@@ -46,8 +46,8 @@ struct Streaming {
 }
 
 pub async fn run(
-    operation: Operation,
-    context: &Context<'_>,
+    operation: OperationKind,
+    context: &OperationContext<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -56,9 +56,9 @@ pub async fn run(
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
     let table = text(&request.table_name);
     match operation {
-        Operation::ListGlobalTables => return empty_list("GlobalTables", out),
-        Operation::ListBulkOperations => return empty_list("BulkOperationsSummaryList", out),
-        Operation::DescribeKinesisStreamingDestination => {
+        OperationKind::ListGlobalTables => return empty_list("GlobalTables", out),
+        OperationKind::ListBulkOperations => return empty_list("BulkOperationsSummaryList", out),
+        OperationKind::DescribeKinesisStreamingDestination => {
             // DynamoDB's response for a table that never had one (ack-api-quirks, DDB-TABLE-299).
             let table = context.table(table).await?;
             output::object(out, |o| {
@@ -67,11 +67,11 @@ pub async fn run(
             });
             return Ok(());
         }
-        Operation::DisableKinesisStreamingDestination
-        | Operation::UpdateKinesisStreamingDestination => {
+        OperationKind::DisableKinesisStreamingDestination
+        | OperationKind::UpdateKinesisStreamingDestination => {
             return Err(kinesis_destination_error(operation, context, &request).await?);
         }
-        Operation::EnableKinesisStreamingDestination | Operation::StartBulkPutItems => {
+        OperationKind::EnableKinesisStreamingDestination | OperationKind::StartBulkPutItems => {
             context.table(table).await?;
         }
         _ => return Err(resource_not_found(operation, &request)),
@@ -92,11 +92,11 @@ fn empty_list(member: &str, out: &mut Vec<u8>) -> Result<(), Error> {
 /// Returns the error for disabling or updating a Kinesis destination: either the request is
 /// invalid, or the table has no destination (ack-api-quirks, DDB-TABLE-300, -301, -302).
 async fn kinesis_destination_error(
-    operation: Operation,
-    context: &Context<'_>,
+    operation: OperationKind,
+    context: &OperationContext<'_>,
     request: &Request<'_>,
 ) -> Result<Error, Error> {
-    let disables = operation == Operation::DisableKinesisStreamingDestination;
+    let disables = operation == OperationKind::DisableKinesisStreamingDestination;
     let given = if disables {
         &request.enable_kinesis_streaming_configuration
     } else {
@@ -126,9 +126,9 @@ async fn kinesis_destination_error(
 }
 
 /// Returns the error for a resource of a kind that cannot exist in ringkv.
-fn resource_not_found(operation: Operation, request: &Request<'_>) -> Error {
+fn resource_not_found(operation: OperationKind, request: &Request<'_>) -> Error {
     match operation {
-        Operation::DescribeBulkOperation | Operation::CancelBulkOperation => {
+        OperationKind::DescribeBulkOperation | OperationKind::CancelBulkOperation => {
             Error::ResourceNotFound(format!(
                 "Requested resource not found: Bulk operation: {} not found",
                 text(&request.bulk_operation_arn)
@@ -136,11 +136,10 @@ fn resource_not_found(operation: Operation, request: &Request<'_>) -> Error {
         }
         // DynamoDB's error for a table that has no replicas or does not exist (ack-api-quirks,
         // DDB-TABLE-187, -254, -446).
-        Operation::DescribeTableReplicaAutoScaling | Operation::UpdateTableReplicaAutoScaling => {
-            Error::ResourceNotFound(missing_global_table_message(table_name_of(text(
-                &request.table_name,
-            ))))
-        }
+        OperationKind::DescribeTableReplicaAutoScaling
+        | OperationKind::UpdateTableReplicaAutoScaling => Error::ResourceNotFound(
+            missing_global_table_message(table_name_of(text(&request.table_name))),
+        ),
         _ => global_table_not_found(operation, request),
     }
 }
@@ -151,18 +150,18 @@ fn missing_global_table_message(name: &str) -> String {
 
 /// Returns the error for an operation on a legacy global table, which can neither exist nor be
 /// created (ack-api-quirks, DDB-GLOBALTABLE-002, -004, DDB-TABLE-457).
-fn global_table_not_found(operation: Operation, request: &Request<'_>) -> Error {
+fn global_table_not_found(operation: OperationKind, request: &Request<'_>) -> Error {
     let updates = request.replica_updates.as_deref().unwrap_or_default();
     let creates = updates.iter().any(|update| update.create.is_some());
     let deletes = updates.iter().any(|update| update.delete.is_some());
     let message = missing_global_table_message(text(&request.global_table_name));
     let message = match operation {
-        Operation::CreateGlobalTable => return legacy_version_error(),
-        Operation::UpdateGlobalTable if creates => return legacy_version_error(),
-        Operation::UpdateGlobalTable if !deletes => {
+        OperationKind::CreateGlobalTable => return legacy_version_error(),
+        OperationKind::UpdateGlobalTable if creates => return legacy_version_error(),
+        OperationKind::UpdateGlobalTable if !deletes => {
             return Error::validation("One or more parameter values were invalid");
         }
-        Operation::DescribeGlobalTable => format!("Global table not found: {message}"),
+        OperationKind::DescribeGlobalTable => format!("Global table not found: {message}"),
         _ => message,
     };
     Error::Named("GlobalTableNotFoundException", message)

@@ -5,7 +5,7 @@ use kv_api::Action;
 use kv_model::value::Item;
 
 use super::write::{Surface, WriteOutput, parameters, read_write};
-use super::{Context, Execute};
+use super::{Execute, OperationContext};
 use crate::error::Error;
 use crate::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
 use crate::input::{Structure, UPDATE_ITEM};
@@ -13,12 +13,12 @@ use crate::requests::UpdateItem;
 use crate::{keys, legacy, values};
 
 /// The parts of a request that can be validated without the table.
-struct Parsed {
+struct ParsedUpdate {
     key: Item,
     expressions: WriteExpressions,
 }
 
-impl Parsed {
+impl ParsedUpdate {
     fn of(request: &mut UpdateItem<'_>, surface: Surface) -> Result<Self, Error> {
         let layer = surface.layer();
         let legacy_parameters = [
@@ -53,22 +53,17 @@ impl Parsed {
         };
         let expressions =
             WriteExpressions::new(sent, (changes, expected), layer, surface.limits())?;
-        Ok(Parsed { key, expressions })
+        Ok(ParsedUpdate { key, expressions })
     }
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
-    let (request, parsed) = read_write(&UPDATE_ITEM, body, Parsed::of)?;
-    apply(context, &request, parsed).await?.write_json(out);
-    Ok(())
-}
-
-/// Parses a body and runs all checks that do not need the table. A benchmark measures this.
-///
-/// # Errors
-/// The error to return to the client.
-pub fn check(body: &[u8]) -> Result<(), Error> {
-    read_write(&UPDATE_ITEM, body, Parsed::of).map(drop)
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let (request, parsed) = read_write(&UPDATE_ITEM, body, ParsedUpdate::of)?;
+    apply(context, &request, parsed).await?.write_json(out)
 }
 
 #[async_trait]
@@ -80,18 +75,18 @@ impl Execute for UpdateItem<'_> {
         Some(&self.table_name)
     }
 
-    async fn execute(mut self, context: &Context<'_>) -> Result<WriteOutput, Error> {
+    async fn execute(mut self, context: &OperationContext<'_>) -> Result<WriteOutput, Error> {
         let surface = Surface::of(context);
         let parsed =
-            Parsed::of(&mut self, surface).map_err(|error| surface.add_error_count(error))?;
+            ParsedUpdate::of(&mut self, surface).map_err(|error| surface.add_error_count(error))?;
         apply(context, &self, parsed).await
     }
 }
 
 async fn apply(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     request: &UpdateItem<'_>,
-    Parsed { key, expressions }: Parsed,
+    ParsedUpdate { key, expressions }: ParsedUpdate,
 ) -> Result<WriteOutput, Error> {
     let table = context
         .table_for_keys(&request.table_name, "UpdateItem")

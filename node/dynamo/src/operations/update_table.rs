@@ -13,7 +13,8 @@ use super::create_table::{
 };
 use super::encryption::{self, Encryption};
 use super::{
-    Context, global_tables, indexes, read, table_checks, table_error, throughput_history, vectors,
+    OperationContext, global_tables, indexes, read, table_checks, table_error, throughput_history,
+    vectors,
 };
 use crate::describe::{self, effective_warm};
 use crate::error::Error;
@@ -60,7 +61,11 @@ pub struct Request<'a> {
     vector_index_updates: Option<Vec<vectors::Update<'a>>>,
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let mut request: Request<'_> = read(&UPDATE_TABLE, body)?;
     drop_empty(&mut request);
     table_checks::check_class(request.table_class.as_deref())?;
@@ -176,7 +181,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     if table.billing == Billing::PayPerRequest && billed != Billing::PayPerRequest {
         table_checks::clear_on_demand_limits(&mut settings, &table);
     }
-    let now_ms = context.database.now_ms();
+    let now_ms = context.catalog().now_ms();
     throughput_history::record_changes(&mut settings, &table, billing, &index_units, now_ms);
     let change = TableChange {
         billing,
@@ -188,7 +193,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         settings: (settings != TableSettingsChange::default()).then_some(settings),
     };
     let changed = context
-        .database
+        .catalog()
         .update_table(
             &context.caller_as_owner(&table),
             &table.name,

@@ -9,7 +9,7 @@ use kv_model::json::write_value;
 use kv_model::value::AttributeValue;
 use serde::Deserialize;
 
-use super::{Context, quorum, read_and};
+use super::{OperationContext, quorum, read_and};
 use crate::capacity::{self, Consumed, Report};
 use crate::error::Error;
 use crate::input::Structure;
@@ -34,7 +34,7 @@ pub(super) enum Surface {
 }
 
 impl Surface {
-    pub(super) fn of(context: &Context<'_>) -> Self {
+    pub(super) fn of(context: &OperationContext<'_>) -> Self {
         if context.operation.is_partiql() {
             Surface::Statement
         } else {
@@ -146,9 +146,9 @@ impl Collection {
 
 /// The distinct collections that a request modified in one table, with their known sizes in bytes.
 #[derive(Debug, Default)]
-pub(super) struct Collections(Vec<(Collection, u64)>);
+pub(super) struct ModifiedCollections(Vec<(Collection, u64)>);
 
-impl Collections {
+impl ModifiedCollections {
     pub(super) fn add(&mut self, collection: Collection, bytes: u64) {
         match self.0.iter_mut().find(|(known, _)| *known == collection) {
             Some((_, largest)) => *largest = bytes.max(*largest),
@@ -160,7 +160,7 @@ impl Collections {
 /// Writes the `ItemCollectionMetrics` of several tables, unless there are none.
 pub(super) fn write_collections<'c>(
     o: &mut Object<'_>,
-    tables: impl Iterator<Item = (&'c String, &'c Collections)>,
+    tables: impl Iterator<Item = (&'c String, &'c ModifiedCollections)>,
 ) {
     let mut tables = tables.filter(|(_, all)| !all.0.is_empty()).peekable();
     if tables.peek().is_none() {
@@ -176,7 +176,7 @@ pub(super) fn write_collections<'c>(
 }
 
 /// The parameters that all three requests have, and that need no parsing.
-pub(super) struct Parameters<'r> {
+pub(super) struct WriteParameters<'r> {
     pub table_name: &'r str,
     pub return_values: Option<&'r str>,
     pub return_values_on_condition_check_failure: Option<&'r str>,
@@ -185,10 +185,11 @@ pub(super) struct Parameters<'r> {
     pub native: Option<&'r Native>,
 }
 
-/// Borrows the [`Parameters`] of a request. The requests share no type, only these field names.
+/// Borrows the [`WriteParameters`] of a request. The requests share no type, only these field
+/// names.
 macro_rules! parameters {
     ($request:ident) => {
-        $crate::operations::write::Parameters {
+        $crate::operations::write::WriteParameters {
             table_name: &$request.table_name,
             return_values: $request.return_values.as_deref(),
             return_values_on_condition_check_failure: $request
@@ -202,7 +203,7 @@ macro_rules! parameters {
 }
 pub(super) use parameters;
 
-impl Parameters<'_> {
+impl WriteParameters<'_> {
     /// Builds the write of one item.
     ///
     /// # Errors
@@ -234,7 +235,7 @@ impl Parameters<'_> {
     /// Errors from the database. A throttling error names the affected table or index.
     pub(super) async fn send(
         &self,
-        context: &Context<'_>,
+        context: &OperationContext<'_>,
         table: &Table,
         write: Write,
     ) -> Result<WriteOutput, Error> {
@@ -292,15 +293,32 @@ impl WriteOutput {
         }
     }
 
-    pub(super) fn write_json(&self, out: &mut Vec<u8>) {
+    pub(super) fn write_json(&self, out: &mut Vec<u8>) -> Result<(), Error> {
+        let mut result = Ok(());
         output::object(out, |o| {
             if let Some(attributes) = &self.attributes {
-                o.value("Attributes", |out| output::item(attributes, out));
+                o.value("Attributes", |out| result = output::item(attributes, out));
             }
             capacity::write(o, self.consumed.as_ref());
             if let Some((collection, bytes)) = &self.collection {
                 o.value("ItemCollectionMetrics", |out| collection.write(*bytes, out));
             }
         });
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn undecodable_return_values_fail_the_request() {
+        let written = WriteResponse {
+            attributes: Some("?".into()),
+            ..Default::default()
+        };
+        let output = WriteOutput::new(written, Report::None, "t", None);
+        assert!(output.write_json(&mut Vec::new()).is_err());
     }
 }

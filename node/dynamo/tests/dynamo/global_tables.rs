@@ -362,7 +362,7 @@ async fn the_operator_sees_arns_of_the_own_region() {
         };
         let (_, body) = kv_dynamo::run_as_root(
             &database,
-            kv_dynamo::Operation::DescribeTable,
+            kv_dynamo::OperationKind::DescribeTable,
             caller,
             Instant::now() + Duration::from_secs(30),
             &Limits::default().reserve(),

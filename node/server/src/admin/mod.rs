@@ -47,7 +47,7 @@ use tonic::{Request, Response, Status};
 pub use handler::{Control, ControlError};
 
 use self::backups::Backups;
-use crate::transport::Caller;
+use crate::transport::RemoteEnd;
 
 /// Large enough for the `Bootstrap` request of 10,000 nodes with their tokens.
 const REQUEST_BYTES_MAX: usize = 128 << 20;
@@ -68,7 +68,7 @@ pub fn service<C: Control>(cluster_id: &str, control: Arc<C>) -> Routes {
 fn authorize(cluster_id: &str, request: Request<()>) -> Result<Request<()>, Status> {
     let caller = request
         .extensions()
-        .get::<Caller>()
+        .get::<RemoteEnd>()
         .ok_or_else(|| Status::internal("the connection has no caller"))?;
     match &caller.identity {
         Ok(identity) if identity.cluster_id != cluster_id => Err(Status::permission_denied(
@@ -159,7 +159,7 @@ impl<C: Control> Admin for Service<C> {
         &self,
         request: Request<proto::ConsoleRequest>,
     ) -> Result<Response<proto::ConsoleResponse>, Status> {
-        let caller = request.extensions().get::<Caller>();
+        let caller = request.extensions().get::<RemoteEnd>();
         let caller = caller.ok_or_else(|| Status::internal("the connection has no caller"))?;
         let (client, request) = (caller.address, request.into_inner());
         if request.body.len() > kv_console::BODY_BYTES_MAX {

@@ -110,12 +110,12 @@ impl Host for Service {
         operation: Operation,
     ) -> std::result::Result<Response, api::Error> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
-        self.client.background(class, operation, deadline).await
+        self.router.background(class, operation, deadline).await
     }
 
     async fn change(&self, change: Change) -> std::result::Result<Outcome, api::Error> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
-        self.client.outcome_of(change, deadline).await
+        self.router.outcome_of(change, deadline).await
     }
 
     async fn plan_import(&self, job: &Job) -> Result<Vec<Task>> {

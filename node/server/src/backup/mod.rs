@@ -46,7 +46,7 @@ pub use self::locations::{Locations, Source};
 use self::metrics::BackupMetrics;
 use self::objects::Scratch;
 use crate::machine::Memory;
-use crate::router::Client;
+use crate::router::Router;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::SpaceMonitor;
 
@@ -58,7 +58,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state that a node's backup workers and request handlers share.
 pub struct Service {
-    pub client: Arc<Client>,
+    pub router: Arc<Router>,
     mailboxes: Arc<Mailboxes>,
     space: Arc<SpaceMonitor>,
     pub locations: Locations,
@@ -81,7 +81,7 @@ impl Service {
     /// # Errors
     /// Fails if threads cannot be started.
     pub fn start(
-        client: Arc<Client>,
+        router: Arc<Router>,
         mailboxes: Arc<Mailboxes>,
         space: Arc<SpaceMonitor>,
         source: Source,
@@ -98,7 +98,7 @@ impl Service {
             .enable_all()
             .build()?;
         let service = Arc::new(Service {
-            client,
+            router,
             mailboxes,
             scratch: Arc::new(Scratch::empty(data_dir.join("scratch"), space.clone())),
             space,
@@ -110,7 +110,7 @@ impl Service {
         });
         let backups: Arc<dyn Backups> = service.clone();
         // This cannot fail, because nothing else sets the cell.
-        let _ = service.client.backups.set(Arc::downgrade(&backups));
+        let _ = service.router.backups.set(Arc::downgrade(&backups));
         // The workers must never see the default conditions, which allow no backlog.
         service.measure_disk();
         let (stats, metrics) = (Arc::<Stats>::default(), BackupMetrics::new(registry));

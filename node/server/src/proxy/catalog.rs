@@ -20,7 +20,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::pool::{Destination, Pool, unexpected_reply};
+use super::pool::{ConnectionPool, Destination, unexpected_reply};
 use super::{confirmation_interval, now_us};
 use crate::proxy_service::wire::{
     CatalogChanges, CatalogQuery, ChangedTable, KnownTable, ProxyCall, ProxyCallKind,
@@ -100,9 +100,9 @@ impl Snapshot {
     }
 }
 
-pub(super) struct Catalog {
+pub(super) struct CatalogCache {
     config: Arc<CacheConfig>,
-    pool: Arc<Pool>,
+    pool: Arc<ConnectionPool>,
     snapshot: ArcSwap<Snapshot>,
     /// The highest revision that any node has reported. Its lock orders the updates.
     revision: Mutex<u64>,
@@ -110,9 +110,9 @@ pub(super) struct Catalog {
     pub changed: Notify,
 }
 
-impl Catalog {
-    pub fn new(config: Arc<CacheConfig>, pool: Arc<Pool>) -> Catalog {
-        Catalog {
+impl CatalogCache {
+    pub fn new(config: Arc<CacheConfig>, pool: Arc<ConnectionPool>) -> CatalogCache {
+        CatalogCache {
             config,
             pool,
             snapshot: ArcSwap::default(),

@@ -44,9 +44,9 @@ use kv_proto::cache_config::CacheConfig;
 use prometheus_client::registry::Registry;
 use tokio::task::JoinSet;
 
-use self::catalog::Catalog;
+use self::catalog::CatalogCache;
 use self::metrics::Metrics;
-use self::pool::Pool;
+use self::pool::ConnectionPool;
 use self::warming::Warming;
 use self::write_back::WriteBack;
 use crate::runtime::clock::Clock;
@@ -63,8 +63,8 @@ pub struct Proxy {
     /// The name of the pod or the process.
     name: String,
     access: Arc<Access>,
-    pool: Arc<Pool>,
-    catalog: Catalog,
+    pool: Arc<ConnectionPool>,
+    catalog: CatalogCache,
     cache: Arc<Cache<reads::SharedFill>>,
     fills: Arc<slots::Slots>,
     write_back: Arc<WriteBack>,
@@ -100,13 +100,13 @@ impl Proxy {
     ) -> Arc<Proxy> {
         let config = Arc::new(config);
         let metrics = Metrics::new(registry);
-        let pool = Arc::new(Pool::new(dialer, &config.seeds));
+        let pool = Arc::new(ConnectionPool::new(dialer, &config.seeds));
         let dirty_bytes = config.memory_bytes / DIRTY_DIVISOR;
         let dirty_bytes = dirty_bytes.clamp(DIRTY_BYTES_MIN, DIRTY_BYTES_MAX) as usize;
         Arc::new(Proxy {
             name,
             access,
-            catalog: Catalog::new(config.clone(), pool.clone()),
+            catalog: CatalogCache::new(config.clone(), pool.clone()),
             pool,
             cache: Arc::new(Cache::new(Settings {
                 bytes_max: usize::try_from(config.memory_bytes).unwrap_or(usize::MAX),

@@ -251,7 +251,7 @@ pub(super) fn unexpected_reply() -> Error {
 }
 
 /// The links to all nodes.
-pub(super) struct Pool {
+pub(super) struct ConnectionPool {
     pub dialer: Arc<Dialer>,
     pub outages: Arc<Outages>,
     seeds: Vec<Arc<Link>>,
@@ -292,11 +292,11 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Pool {
-    pub fn new(dialer: Dialer, seeds: &[String]) -> Pool {
+impl ConnectionPool {
+    pub fn new(dialer: Dialer, seeds: &[String]) -> ConnectionPool {
         let dialer = Arc::new(dialer);
         let outages = Arc::default();
-        Pool {
+        ConnectionPool {
             seeds: seeds
                 .iter()
                 .map(|seed| Link::new(&dialer, &outages, 0, seed))

@@ -11,7 +11,7 @@ use kv_api::proxy::{CacheReport, CacheResult, RelayedCall, RelayedResponse};
 use kv_api::regions::ReplicaChange;
 use kv_api::tables::{NewTable, Table, TableChange};
 use kv_api::{
-    Caller, Database, Error, Get, GetResponse, Page, PageResponse, Rows, RowsResponse,
+    Caller, Catalog, Database, Error, Get, GetResponse, Page, PageResponse, Rows, RowsResponse,
     TransactError, TransactResult, Write, WriteResponse,
 };
 use kv_cache::Value;
@@ -23,7 +23,7 @@ use super::reads::{Read, Served};
 use crate::proxy_service::wire::{ConflictsQuery, ProxyCall, ProxyCallKind, ProxyReplyKind};
 use crate::runtime::clock::Clock;
 
-struct Session {
+struct ProxySession {
     proxy: Arc<Proxy>,
     report: CacheReport,
 }
@@ -31,7 +31,7 @@ struct Session {
 #[async_trait::async_trait]
 impl kv_api::proxy::Proxy for Proxy {
     fn session(self: Arc<Self>) -> Arc<dyn Database> {
-        Arc::new(Session {
+        Arc::new(ProxySession {
             proxy: self,
             report: CacheReport::default(),
         })
@@ -82,7 +82,7 @@ impl Proxy {
     }
 }
 
-impl Session {
+impl ProxySession {
     async fn read(&self, caller: &Caller, read: Read, deadline: Instant) -> Result<Served, Error> {
         let kind = read.kind();
         let served = self.proxy.read(caller, read, deadline).await;
@@ -101,18 +101,9 @@ fn relayed<T>() -> Result<T, Error> {
 }
 
 #[async_trait::async_trait]
-impl Database for Session {
-    async fn table(
-        &self,
-        account: &str,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<Arc<Table>, Error> {
-        match self.proxy.catalog.known_table(account, name) {
-            Some(table) => Ok(table),
-            // Boxed, because the future of every request would otherwise be larger.
-            None => Box::pin(self.proxy.catalog.fetch(account, name, deadline)).await,
-        }
+impl Database for ProxySession {
+    fn catalog(&self) -> &dyn Catalog {
+        self
     }
 
     fn cache_report(&self) -> Option<&CacheReport> {
@@ -183,6 +174,26 @@ impl Database for Session {
         self.proxy.transact_read(caller, gets, deadline).await
     }
 
+    async fn rows(&self, _: &Caller, _: Rows, _: Instant) -> Result<RowsResponse, Error> {
+        relayed()
+    }
+}
+
+#[async_trait::async_trait]
+impl Catalog for ProxySession {
+    async fn table(
+        &self,
+        account: &str,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        match self.proxy.catalog.known_table(account, name) {
+            Some(table) => Ok(table),
+            // Boxed, because the future of every request would otherwise be larger.
+            None => Box::pin(self.proxy.catalog.fetch(account, name, deadline)).await,
+        }
+    }
+
     /// Only `kv-node dev` waits for its indexes.
     async fn wait_for_indexes(&self, _: u64, _: Instant) {}
 
@@ -240,17 +251,13 @@ impl Database for Session {
         relayed()
     }
 
-    async fn rows(&self, _: &Caller, _: Rows, _: Instant) -> Result<RowsResponse, Error> {
-        relayed()
-    }
-
     fn partitions(&self, _: u64) -> Vec<(u64, u64)> {
         Vec::new()
     }
 }
 
 #[async_trait::async_trait]
-impl GlobalTables for Session {
+impl GlobalTables for ProxySession {
     async fn conflicts(
         &self,
         caller: &Caller,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kv_api::{Action, Caller, Consistency, Database, Error, RequestClass, Write};
-use kv_frontend::Reservation;
+use kv_api::{Action, Caller, Catalog, Consistency, Database, Error, RequestClass, Write};
+use kv_frontend::RequestMemory;
 use kv_model::value::ITEM_SIZE_MAX;
 
 use super::Backend;
@@ -30,12 +30,12 @@ pub(super) async fn run(
     mut call: ProxyCall,
     kind: ProxyCallKind,
     bytes: usize,
-    memory: &Arc<Reservation>,
+    memory: &Arc<RequestMemory>,
     deadline: Instant,
 ) -> Result<ProxyReplyKind, Error> {
     // Another class would escape the table's limits.
     call.caller.class = RequestClass::Foreground.into();
-    let (caller, database) = (&call.caller, Metered(backend.client.clone()));
+    let (caller, database) = (&call.caller, Metered(backend.router.clone()));
     // The coordinator collects the items that fail their conditions, if the client asks for them.
     let items = match &kind {
         ProxyCallKind::Transact(transaction) => {
@@ -120,7 +120,7 @@ async fn conflicts(
     let view = backend.mailboxes.view();
     let table = view.state.tables.get(&query.table).map(table_of);
     let table = table.ok_or_else(|| Error::TableNotFound(query.table.to_string()))?;
-    let global = backend.client.global_tables();
+    let global = backend.router.global_tables();
     let conflicts = global
         .conflicts(caller, &table, query.limit, deadline)
         .await?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kv_api::{Database, Error};
+use kv_api::{Catalog, Error};
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
 use kv_core::meta::records::Table;
@@ -21,9 +21,9 @@ pub(super) async fn changes(
     query: CatalogQuery,
     deadline: Instant,
 ) -> Result<CatalogChanges, Error> {
-    let client = &backend.client;
-    client.await_revision(query.revision_min, deadline).await?;
-    let is_confirmed = query.needs_confirmation && client.catch_up(deadline).await.is_ok();
+    let router = &backend.router;
+    router.await_revision(query.revision_min, deadline).await?;
+    let is_confirmed = query.needs_confirmation && router.catch_up(deadline).await.is_ok();
     let until = deadline.min(Instant::now() + Duration::from_millis(query.wait_ms.min(10_000)));
     let next = query.known_revision.saturating_add(1);
     backend.mailboxes.wait_for(next, until).await;

@@ -52,7 +52,7 @@ pub(super) async fn poll(backend: &Backend, poll: FeedPoll, deadline: Instant) -
 async fn barrier(backend: &Backend, cursor: &FeedCursor, deadline: Instant) -> Option<Barrier> {
     let rows = Rows::change_log_state(cursor.group);
     let read = backend
-        .client
+        .router
         .rows(&Caller::default(), rows, deadline)
         .await;
     let state = read.ok()?.log.filter(|state| !state.emptied)?;

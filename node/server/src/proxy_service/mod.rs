@@ -37,9 +37,9 @@ use tonic::{Request, Response, Status};
 pub use self::feed::expire_rings;
 pub use self::registry::{HEARTBEAT_INTERVAL, Registry};
 use self::wire::{FRAME_BYTES_MAX, ProxyCall, ProxyCallKind, ProxyReply, ProxyReplyKind};
-use crate::router::{Client, DEADLINE_MAX};
+use crate::router::{DEADLINE_MAX, Router};
 use crate::runtime::mailbox::Mailboxes;
-use crate::transport::Caller;
+use crate::transport::RemoteEnd;
 
 /// The most requests of proxies' clients that a node runs at a time.
 const CALLS_MAX: u32 = 8192;
@@ -48,7 +48,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the service needs from the running node.
 pub struct Backend {
-    pub client: Arc<Client>,
+    pub router: Arc<Router>,
     pub mailboxes: Arc<Mailboxes>,
     /// The memory for requests, which the node's own clients share.
     pub limits: Arc<Limits>,
@@ -110,7 +110,7 @@ impl ProxyService {
 
 /// Admits only the proxies of this cluster.
 fn authorize(expected: &Identity, request: Request<()>) -> Result<Request<()>, Status> {
-    let caller = request.extensions().get::<Caller>();
+    let caller = request.extensions().get::<RemoteEnd>();
     match caller.map(|caller| &caller.identity) {
         Some(Ok(identity)) if **identity == *expected => Ok(request),
         _ => Err(Status::permission_denied(format!(
@@ -204,7 +204,7 @@ mod tests {
     fn admits_only_proxies_of_this_cluster() {
         let is_admitted = |identity| {
             let mut request = Request::new(());
-            request.extensions_mut().insert(Caller {
+            request.extensions_mut().insert(RemoteEnd {
                 identity: Ok(Arc::new(identity)),
                 address: ([127, 0, 0, 1], 1).into(),
             });

@@ -10,7 +10,7 @@ use futures::future::MapOk;
 use http::Response;
 use http_body_util::BodyExt as _;
 use kv_api::Error;
-use kv_frontend::Reservation;
+use kv_frontend::RequestMemory;
 use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
@@ -19,7 +19,11 @@ use super::wire::ProxyReplyKind;
 
 /// Resizes `memory` to a reply. If that fails, the reply to a read becomes a throttling error. Any
 /// other reply must be sent, because its call may have changed something.
-pub(super) fn charge(memory: &Reservation, reply: ProxyReplyKind, is_read: bool) -> ProxyReplyKind {
+pub(super) fn charge(
+    memory: &RequestMemory,
+    reply: ProxyReplyKind,
+    is_read: bool,
+) -> ProxyReplyKind {
     let bytes = reply.encoded_len();
     memory.shrink_to(bytes);
     match memory.try_grow(bytes.saturating_sub(memory.bytes())) {
@@ -28,7 +32,7 @@ pub(super) fn charge(memory: &Reservation, reply: ProxyReplyKind, is_read: bool)
     }
 }
 
-/// A service whose responses keep the [`Reservation`] in their extensions until they are sent.
+/// A service whose responses keep the [`RequestMemory`] in their extensions until they are sent.
 #[derive(Clone)]
 pub(super) struct Holding<S>(pub S);
 
@@ -55,7 +59,7 @@ impl<R, S: Service<R, Response = Response<Body>>> Service<R> for Holding<S> {
 /// A part of a response that the connection has not sent yet.
 struct Unsent {
     data: Bytes,
-    _memory: Arc<Reservation>,
+    _memory: Arc<RequestMemory>,
 }
 
 impl AsRef<[u8]> for Unsent {
@@ -65,7 +69,7 @@ impl AsRef<[u8]> for Unsent {
 }
 
 fn hold(mut response: Response<Body>) -> Response<Body> {
-    let Some(memory) = response.extensions_mut().remove::<Arc<Reservation>>() else {
+    let Some(memory) = response.extensions_mut().remove::<Arc<RequestMemory>>() else {
         return response;
     };
     let unsent = move |data: Bytes| {

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use kv_api::Database;
+use kv_api::Catalog;
 use kv_core::meta::regions::{LearnCa, RegionChange, RegionHistory};
 use parking_lot::Mutex;
 use prost::Message;
@@ -118,7 +118,7 @@ impl Regions {
         let deadline = Instant::now() + METADATA_TIMEOUT;
         let failed = |error: kv_api::Error| Rejection::Failed(error.to_string());
         let authenticated = self.current_trust(from)?;
-        self.client.catch_up(deadline).await.map_err(failed)?;
+        self.router.catch_up(deadline).await.map_err(failed)?;
         let mut trust = self.current_trust(from)?;
         // If the trust has just changed, the sender may no longer be entitled to replace it.
         // Neither is a copy of the peer, which could lock the original out.
@@ -135,7 +135,7 @@ impl Regions {
                     cluster_id: trust.cluster_id().to_owned(),
                     ca: to_pem(announced.cas()),
                 });
-                self.client
+                self.router
                     .change_and_wait(learn.into(), deadline)
                     .await
                     .map_err(failed)?;

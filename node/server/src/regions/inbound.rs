@@ -77,7 +77,7 @@ impl Regions {
         let call = call.map_err(|error| Rejection::Invalid(error.to_string()))?;
         let history = RegionHistory::decode(call.history.clone());
         self.check_sender(from, history.ok())?;
-        let database: Arc<dyn Database> = self.client.clone();
+        let database: Arc<dyn Database> = self.router.clone();
         let (deadline, memory) = (
             Instant::now() + FORWARDED_CALL_TIMEOUT,
             self.limits.reserve(),

@@ -21,7 +21,7 @@ pub use self::greeting::TrustReports;
 pub use self::metrics::{Metrics, status};
 use crate::machine::Memory;
 use crate::region_transport::{Network, Server};
-use crate::router::Client;
+use crate::router::Router;
 use crate::runtime::mailbox::Mailboxes;
 
 /// The requests of peers may use the process's memory divided by this.
@@ -33,7 +33,7 @@ const CONNECTIONS_MAX: usize = 1024;
 pub struct Regions {
     pub network: Arc<Network>,
     pub mailboxes: Arc<Mailboxes>,
-    pub client: Arc<Client>,
+    pub router: Arc<Router>,
     /// Forwarded calls share the memory of this node's own clients.
     pub limits: Arc<Limits>,
     pub trust_reports: Arc<TrustReports>,

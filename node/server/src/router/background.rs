@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
-use kv_api::Database as _;
+use kv_api::Catalog as _;
 use kv_core::api::{Caller, Error, Operation, RequestClass, Response};
 use kv_core::ids::GroupId;
 use kv_core::meta::wire::{Change, Outcome};
 
-use super::Client;
+use super::Router;
 
-impl Client {
+impl Router {
     /// Sends an operation to the partition that it addresses.
     pub async fn background(
         &self,

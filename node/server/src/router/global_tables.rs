@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use kv_api::Database;
+use bytes::Bytes;
 use kv_api::global_tables::{
     Conflicts, ForwardedCall, ForwardedResponse, GlobalTables, RegionNames,
 };
-use kv_api::regions::ReplicaChange;
+use kv_api::regions::{Conflict, ReplicaChange};
+use kv_api::{Catalog, Database};
 use kv_core::api::{Caller, Error};
 use kv_core::regions::conflicts;
 use kv_core::tables::Table;
+use kv_model::encoding::item;
 use prost::Message as _;
 
-use super::{Client, check_outcome, tables};
+use super::{Router, check_outcome, tables};
 use crate::region_transport::{self, Method};
 use crate::runtime::mailbox::Event;
 
@@ -21,7 +23,7 @@ use crate::runtime::mailbox::Event;
 const CONFLICT_BYTES_MAX: u64 = 1 << 20;
 
 #[async_trait::async_trait]
-impl GlobalTables for Client {
+impl GlobalTables for Router {
     fn regions(&self) -> RegionNames {
         let view = self.mailboxes.view.load();
         let regions = &view.state.regions;
@@ -105,9 +107,46 @@ impl GlobalTables for Client {
         page.max_bytes = CONFLICT_BYTES_MAX;
         let page = self.page(caller, page, deadline).await?;
         let items = page.items.iter().take(limit as usize);
+        let decode = |stored| decode_conflict(&table.name, stored);
         Ok(Conflicts {
-            latest: items.filter_map(conflicts::decode).collect(),
+            latest: items.map(decode).collect::<Result<_, _>>()?,
             is_truncated: page.last.is_some() || page.items.len() > limit as usize,
         })
+    }
+}
+
+/// Decodes a stored conflict, and checks the items in it.
+fn decode_conflict(table: &str, stored: &Bytes) -> Result<Conflict, Error> {
+    let is_intact = |conflict: &Conflict| {
+        let mut items = conflict.loser_item.iter().chain([&conflict.key]);
+        items.all(|encoded| item::decode(encoded).is_ok())
+    };
+    // Unlike the errors that invite a retry, this one reaches the client with its message.
+    conflicts::decode(stored).filter(is_intact).ok_or_else(|| {
+        Error::Validation(format!(
+            "a stored conflict of table {table} cannot be decoded: run `kubectl ringkv verify`, \
+             or lower the limit to list only newer conflicts"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_undecodable_conflict_fails_the_list() {
+        let stored = |key: Bytes| {
+            let conflict = Conflict {
+                key,
+                ..Conflict::default()
+            };
+            let value = kv_model::AttributeValue::B(conflict.encode_to_vec().into());
+            item::encode(&[("conflict".to_owned(), value)].into())
+        };
+        assert!(decode_conflict("t", &stored(item::encode(&[].into()))).is_ok());
+        for damaged in ["?".into(), stored("?".into())] {
+            assert!(decode_conflict("t", &damaged).is_err());
+        }
     }
 }

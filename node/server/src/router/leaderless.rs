@@ -16,7 +16,7 @@ use kv_core::{leaderless, read};
 use sha2::Sha256;
 use tokio::task::block_in_place;
 
-use super::Client;
+use super::Router;
 
 /// The length of a context's MAC, in bytes.
 const MAC_BYTES: usize = 16;
@@ -67,7 +67,7 @@ impl ContextSigner {
     }
 }
 
-impl Client {
+impl Router {
     /// Returns the signer for a row of a leaderless table.
     pub(super) fn signer(&self, table: u64, row: &[u8]) -> Result<ContextSigner, Error> {
         let view = self.mailboxes.view.load();

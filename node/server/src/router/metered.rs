@@ -1,7 +1,7 @@
 //! The [`Database`] that the front ends use. It charges each item operation to its table, and
 //! admits it through [global admission control](kv_core::admission::capacity).
 //!
-//! This is the only place where capacity is charged. Work that uses the [`Client`] or a reactor
+//! This is the only place where capacity is charged. Work that uses the [`Router`] or a reactor
 //! directly is never charged or throttled by a limit, and neither is a request whose class is not
 //! [`RequestClass::Foreground`].
 
@@ -12,17 +12,11 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use kv_api::backups::Backups;
 use kv_api::capacity::{
     Direction, READ_UNIT_BYTES, TRANSACTION_FACTOR, WRITE_UNIT_BYTES, read_units, write_units,
 };
-use kv_api::global_tables::GlobalTables;
-use kv_api::proxy::CacheReport;
-use kv_api::quotas::{Owner, Resource, Usage};
-use kv_api::tables::{NewTable, Table, TableChange};
 use kv_api::{
-    Action, Caller, Consistency, Database, Error, Get, GetResponse, Page, PageResponse,
+    Action, Caller, Catalog, Consistency, Database, Error, Get, GetResponse, Page, PageResponse,
     RequestClass, Rows, RowsResponse, TransactError, TransactResult, Write, WriteResponse,
 };
 use kv_core::admission::Throttle;
@@ -31,7 +25,7 @@ use kv_core::admission::capacity::{
 };
 use kv_model::encoding::item;
 
-use super::Client;
+use super::Router;
 use crate::runtime::mailbox::{Event, TransactResponse};
 
 /// The longest time that a transaction waits for all its tables together.
@@ -39,9 +33,9 @@ const TRANSACTION_WAIT: Duration = Duration::from_millis(1100);
 /// The bytes of a row key that hold its table and the token of its partition key.
 const TOKEN_END: usize = 24;
 
-/// A [`Client`] whose item operations are charged and throttled.
+/// A [`Router`] whose item operations are charged and throttled.
 #[derive(Debug)]
-pub struct Metered(pub Arc<Client>);
+pub struct Metered(pub Arc<Router>);
 
 /// The reservation of a request, or `None` if the request is not charged.
 type Admitted<'c> = Option<Reservation<'c>>;
@@ -371,10 +365,12 @@ impl Metered {
     }
 }
 
-// A default method would hide what the client does in its place.
-#[deny(clippy::missing_trait_methods)]
 #[async_trait::async_trait]
 impl Database for Metered {
+    fn catalog(&self) -> &dyn Catalog {
+        &*self.0
+    }
+
     async fn write(
         &self,
         caller: &Caller,
@@ -457,79 +453,6 @@ impl Database for Metered {
         result
     }
 
-    // The remaining operations use no capacity.
-
-    async fn table(
-        &self,
-        account: &str,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<Arc<Table>, Error> {
-        self.0.table(account, name, deadline).await
-    }
-
-    async fn tables(
-        &self,
-        account: &str,
-        after: Option<&str>,
-        limit: usize,
-        deadline: Instant,
-    ) -> Result<Vec<String>, Error> {
-        self.0.tables(account, after, limit, deadline).await
-    }
-
-    fn usage(&self, owner: Owner<'_>, resource: Resource) -> Option<Usage> {
-        self.0.usage(owner, resource)
-    }
-
-    fn replication_factor(&self) -> Option<u32> {
-        self.0.replication_factor()
-    }
-
-    fn deleted_tables(&self, account: &str, name: Option<&str>) -> Vec<Arc<Table>> {
-        self.0.deleted_tables(account, name)
-    }
-
-    async fn create_table(
-        &self,
-        caller: &Caller,
-        table: NewTable,
-        deadline: Instant,
-    ) -> Result<Arc<Table>, Error> {
-        self.0.create_table(caller, table, deadline).await
-    }
-
-    async fn update_table(
-        &self,
-        caller: &Caller,
-        name: &str,
-        change: TableChange,
-        deadline: Instant,
-    ) -> Result<Arc<Table>, Error> {
-        self.0.update_table(caller, name, change, deadline).await
-    }
-
-    async fn delete_table(
-        &self,
-        caller: &Caller,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<Arc<Table>, Error> {
-        self.0.delete_table(caller, name, deadline).await
-    }
-
-    fn global_tables(&self) -> &dyn GlobalTables {
-        self.0.global_tables()
-    }
-
-    fn backups(&self) -> Option<Arc<dyn Backups>> {
-        self.0.backups()
-    }
-
-    fn cache_report(&self) -> Option<&CacheReport> {
-        None
-    }
-
     async fn rows(
         &self,
         caller: &Caller,
@@ -556,33 +479,5 @@ impl Database for Metered {
             (Some(reservation), Err(error)) => reservation.fail(failure_of(error), self.now_us()),
         }
         result
-    }
-
-    async fn wait_for_indexes(&self, table: u64, deadline: Instant) {
-        self.0.wait_for_indexes(table, deadline).await;
-    }
-
-    fn partitions(&self, table: u64) -> Vec<(u64, u64)> {
-        self.0.partitions(table)
-    }
-
-    fn partition_end(&self, row: &[u8]) -> Option<Bytes> {
-        self.0.partition_end(row)
-    }
-
-    async fn latest_revision(&self, deadline: Instant) -> Result<u64, Error> {
-        self.0.latest_revision(deadline).await
-    }
-
-    async fn await_revision(&self, revision: u64, deadline: Instant) -> Result<(), Error> {
-        self.0.await_revision(revision, deadline).await
-    }
-
-    async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
-        self.0.catch_up(deadline).await
-    }
-
-    fn now_ms(&self) -> u64 {
-        self.0.now_ms()
     }
 }

@@ -1,5 +1,5 @@
-//! The [`Database`] of a running node. It serves reads from the local engine when that is safe, and
-//! sends all other requests to the reactors.
+//! The [`Database`] and the [`Catalog`] of a running node. The router serves reads from the local
+//! engine when that is safe, and sends all other requests to the reactors.
 //!
 //! - `global_tables`: replicas in other regions, forwarded calls and conflicts.
 //! - `leaderless`: the contexts and pages of leaderless tables.
@@ -48,9 +48,9 @@ use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
 use crate::runtime::reads::{InlineReader, short_query};
 use crate::runtime::{OnFatal, ReadErrors};
-use kv_api::Database;
 use kv_api::backups::Backups;
 use kv_api::global_tables::GlobalTables;
+use kv_api::{Catalog, Database};
 use kv_dynamo::WallClock;
 
 /// The maximum time for which a request is retried. Leaders keep request ids until the deadline, so
@@ -66,7 +66,7 @@ const INDEX_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Routes the requests of the front ends to the local engine or to a reactor.
-pub struct Client {
+pub struct Router {
     mailboxes: Arc<Mailboxes>,
     store: Arc<dyn Store>,
     clock: Arc<WallClock>,
@@ -77,7 +77,7 @@ pub struct Client {
     barrier: Mutex<Option<(Instant, u64)>>,
     table_cache: RwLock<TableCache>,
     render_queue: RenderQueue,
-    /// Set before the node serves clients. It is weak, because the backup workers use this client.
+    /// Set before the node serves clients. It is weak, because the backup workers use this router.
     pub(crate) backups: OnceLock<Weak<dyn Backups>>,
     pending_usage: usage::PendingUsage,
 }
@@ -112,14 +112,14 @@ impl TableCache {
     }
 }
 
-impl std::fmt::Debug for Client {
+impl std::fmt::Debug for Router {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Client").finish_non_exhaustive()
+        f.debug_struct("Router").finish_non_exhaustive()
     }
 }
 
-impl Client {
-    /// Creates a client. `fatal` is called if the engine cannot be read, and must stop the node. If
+impl Router {
+    /// Creates a router. `fatal` is called if the engine cannot be read, and must stop the node. If
     /// `waits_for_indexes` is true, index reads wait for earlier writes.
     pub fn new(
         mailboxes: Arc<Mailboxes>,
@@ -127,8 +127,8 @@ impl Client {
         clock: Arc<WallClock>,
         fatal: OnFatal,
         waits_for_indexes: bool,
-    ) -> Client {
-        Client {
+    ) -> Router {
+        Router {
             read_errors: ReadErrors {
                 store: store.clone(),
                 health: mailboxes.health.clone(),
@@ -391,116 +391,9 @@ impl Client {
 }
 
 #[async_trait::async_trait]
-impl Database for Client {
-    async fn table(
-        &self,
-        account: &str,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<Arc<Table>, Error> {
-        // A transitional state may be outdated, and another node may already have shown this client
-        // the newer one.
-        let is_stable = |table: &Arc<Table>| {
-            matches!(table.status, TableStatus::Active | TableStatus::Updating)
-        };
-        if let Some(table) = self.local_table(account, name).filter(is_stable) {
-            return Ok(table);
-        }
-        self.catch_up(deadline).await?;
-        self.local_table(account, name)
-            .ok_or_else(|| Error::TableNotFound(name.to_owned()))
-    }
-
-    async fn tables(
-        &self,
-        account: &str,
-        after: Option<&str>,
-        limit: usize,
-        deadline: Instant,
-    ) -> Result<Vec<String>, Error> {
-        self.catch_up(deadline).await?;
-        let view = self.mailboxes.view.load();
-        Ok(view
-            .state
-            .table_names(account, after)
-            .take(limit)
-            .map(str::to_owned)
-            .collect())
-    }
-
-    fn usage(&self, owner: Owner<'_>, resource: Resource) -> Option<Usage> {
-        self.mailboxes.view.load().state.usage(owner, resource)
-    }
-
-    fn replication_factor(&self) -> Option<u32> {
-        Some(self.mailboxes.view.load().state.cluster.replication_factor)
-    }
-
-    fn deleted_tables(&self, account: &str, name: Option<&str>) -> Vec<Arc<Table>> {
-        let view = self.mailboxes.view.load();
-        let deleted = view.state.deleted_tables();
-        deleted
-            .filter(|table| table.account == account && name.is_none_or(|name| table.name == name))
-            .map(|table| Arc::new(tables::table_of(table)))
-            .collect()
-    }
-
-    async fn create_table(
-        &self,
-        caller: &Caller,
-        table: NewTable,
-        deadline: Instant,
-    ) -> Result<Arc<Table>, Error> {
-        let change = tables::create(caller, table, self.now_ms());
-        let outcome = self
-            .change_and_wait(Change::CreateTable(change), deadline)
-            .await?;
-        let table = self.local_table_by_id(outcome.value)?;
-        self.wait_for_table(table.id.0, deadline).await;
-        Ok(table)
-    }
-
-    async fn update_table(
-        &self,
-        caller: &Caller,
-        name: &str,
-        change: TableChange,
-        deadline: Instant,
-    ) -> Result<Arc<Table>, Error> {
-        let change = tables::update(caller, name, change, self.now_ms());
-        let outcome = self
-            .change_and_wait(Change::UpdateTable(change), deadline)
-            .await?;
-        let table = self.local_table_by_id(outcome.value)?;
-        let changing = |index: &Index| index.status != TableStatus::Active;
-        // An index change takes time in proportion to the table size, so it is not awaited.
-        if !table.indexes.iter().any(changing) {
-            self.wait_for_table(table.id.0, deadline).await;
-        }
-        Ok(table)
-    }
-
-    async fn delete_table(
-        &self,
-        caller: &Caller,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<Arc<Table>, Error> {
-        let table = self.table(&caller.account, name, deadline).await?;
-        let change = Change::DeleteTable(tables::name_of(caller, name));
-        self.change_and_wait(change, deadline).await?;
-        self.wait_for_table(table.id.0, deadline).await;
-        let mut table = (*table).clone();
-        table.status = TableStatus::Deleting;
-        Ok(Arc::new(table))
-    }
-
-    fn global_tables(&self) -> &dyn GlobalTables {
+impl Database for Router {
+    fn catalog(&self) -> &dyn Catalog {
         self
-    }
-
-    fn backups(&self) -> Option<Arc<dyn Backups>> {
-        self.backups.get()?.upgrade()
     }
 
     async fn write(
@@ -623,6 +516,170 @@ impl Database for Client {
         }
     }
 
+    async fn page(
+        &self,
+        caller: &Caller,
+        page: Page,
+        deadline: Instant,
+    ) -> Result<PageResponse, Error> {
+        let (mut start, mut end) = (page.start.clone(), page.end.clone());
+        let mut whole = PageResponse::default();
+        while start < end {
+            let view = self.mailboxes.view();
+            let route = if page.reverse {
+                view.route_before(&end)
+            } else {
+                view.route(&start)
+            };
+            let mut part = page.clone();
+            (part.start, part.end) = (start.clone(), end.clone());
+            if let Some(route) = route {
+                part.start = part.start.max(route.group.start.clone());
+                part.end = part.end.min(route.group.end.clone());
+            }
+            if page.limit > 0 {
+                part.limit = page.limit - whole.scanned as u32;
+            }
+            part.max_bytes = page.max_bytes.saturating_sub(whole.charged_bytes()).max(1);
+            let (from, to) = (part.start.clone(), part.end.clone());
+            let paged = self
+                .read_partition_page(caller, part, route, deadline)
+                .await?;
+            whole.count += paged.count;
+            whole.scanned += paged.scanned;
+            whole.fetched += paged.fetched;
+            whole.tombstones += paged.tombstones;
+            whole.bytes += paged.bytes;
+            whole.items.extend(paged.items);
+            if paged.last.is_some() {
+                whole.last = paged.last;
+                return Ok(whole);
+            }
+            // If the partition has split in the meantime, it ends before the requested range does.
+            let reached = paged.split_boundary;
+            if page.reverse {
+                end = reached.unwrap_or(from);
+            } else {
+                start = reached.unwrap_or(to);
+            }
+        }
+        Ok(whole)
+    }
+}
+
+#[async_trait::async_trait]
+impl Catalog for Router {
+    async fn table(
+        &self,
+        account: &str,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        // A transitional state may be outdated, and another node may already have shown this client
+        // the newer one.
+        let is_stable = |table: &Arc<Table>| {
+            matches!(table.status, TableStatus::Active | TableStatus::Updating)
+        };
+        if let Some(table) = self.local_table(account, name).filter(is_stable) {
+            return Ok(table);
+        }
+        self.catch_up(deadline).await?;
+        self.local_table(account, name)
+            .ok_or_else(|| Error::TableNotFound(name.to_owned()))
+    }
+
+    async fn tables(
+        &self,
+        account: &str,
+        after: Option<&str>,
+        limit: usize,
+        deadline: Instant,
+    ) -> Result<Vec<String>, Error> {
+        self.catch_up(deadline).await?;
+        let view = self.mailboxes.view.load();
+        Ok(view
+            .state
+            .table_names(account, after)
+            .take(limit)
+            .map(str::to_owned)
+            .collect())
+    }
+
+    fn usage(&self, owner: Owner<'_>, resource: Resource) -> Option<Usage> {
+        self.mailboxes.view.load().state.usage(owner, resource)
+    }
+
+    fn replication_factor(&self) -> Option<u32> {
+        Some(self.mailboxes.view.load().state.cluster.replication_factor)
+    }
+
+    fn deleted_tables(&self, account: &str, name: Option<&str>) -> Vec<Arc<Table>> {
+        let view = self.mailboxes.view.load();
+        let deleted = view.state.deleted_tables();
+        deleted
+            .filter(|table| table.account == account && name.is_none_or(|name| table.name == name))
+            .map(|table| Arc::new(tables::table_of(table)))
+            .collect()
+    }
+
+    async fn create_table(
+        &self,
+        caller: &Caller,
+        table: NewTable,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        let change = tables::create(caller, table, self.now_ms());
+        let outcome = self
+            .change_and_wait(Change::CreateTable(change), deadline)
+            .await?;
+        let table = self.local_table_by_id(outcome.value)?;
+        self.wait_for_table(table.id.0, deadline).await;
+        Ok(table)
+    }
+
+    async fn update_table(
+        &self,
+        caller: &Caller,
+        name: &str,
+        change: TableChange,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        let change = tables::update(caller, name, change, self.now_ms());
+        let outcome = self
+            .change_and_wait(Change::UpdateTable(change), deadline)
+            .await?;
+        let table = self.local_table_by_id(outcome.value)?;
+        let changing = |index: &Index| index.status != TableStatus::Active;
+        // An index change takes time in proportion to the table size, so it is not awaited.
+        if !table.indexes.iter().any(changing) {
+            self.wait_for_table(table.id.0, deadline).await;
+        }
+        Ok(table)
+    }
+
+    async fn delete_table(
+        &self,
+        caller: &Caller,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        let table = self.table(&caller.account, name, deadline).await?;
+        let change = Change::DeleteTable(tables::name_of(caller, name));
+        self.change_and_wait(change, deadline).await?;
+        self.wait_for_table(table.id.0, deadline).await;
+        let mut table = (*table).clone();
+        table.status = TableStatus::Deleting;
+        Ok(Arc::new(table))
+    }
+
+    fn global_tables(&self) -> &dyn GlobalTables {
+        self
+    }
+
+    fn backups(&self) -> Option<Arc<dyn Backups>> {
+        self.backups.get()?.upgrade()
+    }
+
     async fn wait_for_indexes(&self, table: u64, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + INDEX_WAIT_TIMEOUT);
         while self.waits_for_indexes && Instant::now() < deadline {
@@ -678,56 +735,6 @@ impl Database for Client {
     fn now_ms(&self) -> u64 {
         self.clock.now_ms()
     }
-
-    async fn page(
-        &self,
-        caller: &Caller,
-        page: Page,
-        deadline: Instant,
-    ) -> Result<PageResponse, Error> {
-        let (mut start, mut end) = (page.start.clone(), page.end.clone());
-        let mut whole = PageResponse::default();
-        while start < end {
-            let view = self.mailboxes.view();
-            let route = if page.reverse {
-                view.route_before(&end)
-            } else {
-                view.route(&start)
-            };
-            let mut part = page.clone();
-            (part.start, part.end) = (start.clone(), end.clone());
-            if let Some(route) = route {
-                part.start = part.start.max(route.group.start.clone());
-                part.end = part.end.min(route.group.end.clone());
-            }
-            if page.limit > 0 {
-                part.limit = page.limit - whole.scanned as u32;
-            }
-            part.max_bytes = page.max_bytes.saturating_sub(whole.charged_bytes()).max(1);
-            let (from, to) = (part.start.clone(), part.end.clone());
-            let paged = self
-                .read_partition_page(caller, part, route, deadline)
-                .await?;
-            whole.count += paged.count;
-            whole.scanned += paged.scanned;
-            whole.fetched += paged.fetched;
-            whole.tombstones += paged.tombstones;
-            whole.bytes += paged.bytes;
-            whole.items.extend(paged.items);
-            if paged.last.is_some() {
-                whole.last = paged.last;
-                return Ok(whole);
-            }
-            // If the partition has split in the meantime, it ends before the requested range does.
-            let reached = paged.split_boundary;
-            if page.reverse {
-                end = reached.unwrap_or(from);
-            } else {
-                start = reached.unwrap_or(to);
-            }
-        }
-        Ok(whole)
-    }
 }
 
 /// Converts a rejected metadata change to an API error.
@@ -758,7 +765,7 @@ mod tests {
     use super::*;
     use crate::runtime::{Config, Prepared};
 
-    fn client(clock: Arc<WallClock>) -> Client {
+    fn router(clock: Arc<WallClock>) -> Router {
         let prepared = Prepared::new(&Config {
             node: NodeId(1),
             reactors: 1,
@@ -773,17 +780,17 @@ mod tests {
         });
         let store = Arc::new(MemoryStore::default());
         let fatal: OnFatal = Arc::new(|error| panic!("{error}"));
-        Client::new(prepared.mailboxes(), store, clock, fatal, false)
+        Router::new(prepared.mailboxes(), store, clock, fatal, false)
     }
 
     #[test]
     fn now_follows_the_majority_clock() {
         const HOUR_MS: u64 = 3_600_000;
         let clock: Arc<WallClock> = Arc::default();
-        let client = client(clock.clone());
-        let before_ms = client.now_ms();
+        let router = router(clock.clone());
+        let before_ms = router.now_ms();
         clock.update_from_peers([HOUR_MS as i64; 2]);
-        let passed_ms = client.now_ms() - before_ms;
+        let passed_ms = router.now_ms() - before_ms;
         assert!(
             (HOUR_MS - 1000..2 * HOUR_MS).contains(&passed_ms),
             "{passed_ms}"
@@ -792,10 +799,10 @@ mod tests {
 
     #[tokio::test]
     async fn catch_up_times_out_while_another_caller_holds_the_barrier() {
-        let client = client(Arc::default());
-        let _guard = client.barrier.lock().await;
+        let router = router(Arc::default());
+        let _guard = router.barrier.lock().await;
         let deadline = Instant::now() + Duration::from_millis(10);
-        let rejected = tokio::time::timeout(Duration::from_secs(20), client.catch_up(deadline));
+        let rejected = tokio::time::timeout(Duration::from_secs(20), router.catch_up(deadline));
         let rejected = rejected.await.expect("a response at the deadline");
         assert!(
             matches!(rejected, Err(Error::Unavailable(_))),

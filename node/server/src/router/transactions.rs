@@ -14,10 +14,10 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::oneshot;
 
-use super::{Client, RESPONSE_GRACE};
+use super::{RESPONSE_GRACE, Router};
 use crate::runtime::mailbox::{Event, TransactResponse};
 
-impl Client {
+impl Router {
     /// Creates the table of transaction records if it is missing, and waits until it is active.
     async fn ensure_records_table(&self, deadline: Instant) -> Result<(), Error> {
         loop {

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use kv_api::{Caller, Database as _, Error};
+use kv_api::{Caller, Catalog as _, Database as _, Error};
 use kv_core::admission::capacity::ClosedMinute;
 use kv_core::admission::capacity::history::{self, MinuteRecord};
 use kv_core::meta::records::TableState;
 use kv_core::meta::wire::Change;
 use tokio::sync::Mutex;
 
-use super::Client;
+use super::Router;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout of each write, and of the creation of the table.
@@ -39,7 +39,7 @@ struct Pending {
     last: u64,
 }
 
-impl Client {
+impl Router {
     /// Records the usage for as long as the node runs.
     pub async fn record_usage(self: Arc<Self>) {
         let mut has_failed = false;

@@ -1,7 +1,7 @@
 //! The tasks and threads that pass inputs to the reactors of `kv-core` and execute their outputs.
 //!
 //! ```text
-//!  HTTP, gRPC ─► Client ────────┐                             ┌─► log thread: append, fsync ─────┐
+//!  HTTP, gRPC ─► Router ────────┐                             ┌─► log thread: append, fsync ─────┐
 //!  peers ─► Transport ──────────┼─► mailbox ─► reactor task ──┼─► engine thread: flush, install ─┤
 //!  other reactors ──────────────┘      ▲       (step, then    ├─► transport, mailboxes, clients  │
 //!                                      │       the outputs)   └─► engine: writes, fast reads     │

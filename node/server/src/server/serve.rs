@@ -23,7 +23,7 @@ use crate::backup;
 use crate::exit::ExitStatus;
 use crate::proxy_service;
 use crate::regions::{self, Regions};
-use crate::router::{Client, Metered};
+use crate::router::{Metered, Router};
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::{DataDir, MemoryDir, VolumeSize};
@@ -69,7 +69,7 @@ impl Parts {
         let node_metrics =
             metrics.register(|registry| register(&control, transport_metrics, registry));
         let clock: Arc<kv_dynamo::WallClock> = Arc::default();
-        let client = Arc::new(Client::new(
+        let router = Arc::new(Router::new(
             mailboxes.clone(),
             self.runtime.store.clone(),
             clock.clone(),
@@ -79,14 +79,14 @@ impl Parts {
             transport.is_none(),
         ));
         // This cannot fail, because nothing else sets the cell.
-        let _ = control.database.set(client.clone());
+        let _ = control.database.set(router.clone());
         let backup_workers =
-            start_backups(&control, &client, self.backup_source, &self.dir, &metrics)?;
+            start_backups(&control, &router, self.backup_source, &self.dir, &metrics)?;
         let mut frontends = Frontends::default();
         let limits = serve_peers(
             &mut frontends,
             &control,
-            &client,
+            &router,
             listeners.regions,
             &metrics,
         );
@@ -100,7 +100,7 @@ impl Parts {
             clock: clock.clone(),
             ..kv_dynamo::Config::default()
         };
-        let database = Arc::new(Metered(client.clone()));
+        let database = Arc::new(Metered(router.clone()));
         let apis = frontends.serve_apis(
             listeners.dynamo,
             listeners.kv,
@@ -109,7 +109,7 @@ impl Parts {
             &metrics,
         );
         let _ = (control.console).set(ConsoleState::new(database, limits, apis));
-        start_upkeep(&mut frontends, &control, client, transport.is_some());
+        start_upkeep(&mut frontends, &control, router, transport.is_some());
         let probes = listeners.metrics.map(|listener| {
             let control = control.clone();
             let pages =
@@ -176,7 +176,7 @@ fn register(
 
 fn start_backups(
     control: &NodeControl,
-    client: &Arc<Client>,
+    router: &Arc<Router>,
     source: backup::Source,
     dir: &DataDir,
     metrics: &Metrics,
@@ -184,7 +184,7 @@ fn start_backups(
     let (mailboxes, space) = (control.mailboxes.clone(), control.space.clone());
     let started = metrics.register(|registry| {
         backup::Service::start(
-            client.clone(),
+            router.clone(),
             mailboxes,
             space,
             source,
@@ -202,7 +202,7 @@ fn start_backups(
 fn serve_peers(
     frontends: &mut Frontends,
     control: &NodeControl,
-    client: &Arc<Client>,
+    router: &Arc<Router>,
     regions_listener: Option<TcpListener>,
     metrics: &Metrics,
 ) -> Arc<Limits> {
@@ -215,7 +215,7 @@ fn serve_peers(
         let regions = Regions {
             network: network.clone(),
             mailboxes: mailboxes.clone(),
-            client: client.clone(),
+            router: router.clone(),
             limits: limits.clone(),
             trust_reports: control.trust_reports.clone(),
             metrics: regions::Metrics::default(),
@@ -224,7 +224,7 @@ fn serve_peers(
         frontends.spawn(regions.run(regions_listener, bounds.peers, frontends.shutdown.clone()));
     }
     let _ = control.proxies.backend.set(proxy_service::Backend {
-        client: client.clone(),
+        router: router.clone(),
         mailboxes: mailboxes.clone(),
         limits: limits.clone(),
         is_stopping: frontends.is_stopping.clone(),
@@ -237,18 +237,18 @@ fn serve_peers(
 fn start_upkeep(
     frontends: &mut Frontends,
     control: &Arc<NodeControl>,
-    client: Arc<Client>,
+    router: Arc<Router>,
     clustered: bool,
 ) {
     let mailboxes = &control.mailboxes;
     if let Some(command) = mailboxes.adoption.get() {
-        frontends.spawn_until_shutdown(adopt(client.clone(), mailboxes.clone(), command.clone()));
+        frontends.spawn_until_shutdown(adopt(router.clone(), mailboxes.clone(), command.clone()));
     }
     frontends.spawn_until_shutdown(control.access.clone().run());
     frontends.spawn_until_shutdown(control.clone().record_history());
     // A dev node has no admin service through which the history could be read.
     if clustered {
-        frontends.spawn_until_shutdown(client.record_usage());
+        frontends.spawn_until_shutdown(router.record_usage());
     }
 }
 

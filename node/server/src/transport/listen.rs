@@ -37,7 +37,7 @@ const READY_MAX: usize = 16;
 /// The remote end of a connection, identified by its verified certificate. It is stored in the
 /// extensions of each request.
 #[derive(Clone, Debug)]
-pub struct Caller {
+pub struct RemoteEnd {
     pub identity: Result<Arc<Identity>, IdentityError>,
     pub address: SocketAddr,
 }
@@ -45,7 +45,7 @@ pub struct Caller {
 /// A connection whose certificate was verified.
 pub(super) struct Accepted {
     stream: TlsStream<TcpStream>,
-    caller: Caller,
+    caller: RemoteEnd,
     registration: Registration,
     _slot: OwnedSemaphorePermit,
 }
@@ -116,7 +116,7 @@ async fn handshake(
                 return tracing::warn!(%address, "too many inbound peer connections; one was dropped");
             };
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-            let caller = Caller {
+            let caller = RemoteEnd {
                 identity: identity_of(chain.first()).map(Arc::new),
                 address,
             };
@@ -142,9 +142,9 @@ async fn handshake(
 }
 
 impl Connected for Accepted {
-    type ConnectInfo = Caller;
+    type ConnectInfo = RemoteEnd;
 
-    fn connect_info(&self) -> Caller {
+    fn connect_info(&self) -> RemoteEnd {
         self.caller.clone()
     }
 }

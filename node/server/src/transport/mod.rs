@@ -70,7 +70,7 @@ use tonic::transport::Server;
 
 pub use dialer::Dialer;
 pub use gossip::{Gossip, GossipConfig, GossipError, Hint, PeerHints};
-pub use listen::Caller;
+pub use listen::RemoteEnd;
 pub(crate) use listen::{HANDSHAKE_TIMEOUT, accept_each};
 pub use metrics::{DropReason, Metrics};
 pub use rejection::{Reason, Rejection};

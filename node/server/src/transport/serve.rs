@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::listen::Caller;
+use super::listen::RemoteEnd;
 use super::rejection::Rejection;
 use super::sessions::Session;
 use super::{Admission, Lane, LinkKind, Shared, identify};
@@ -45,7 +45,7 @@ impl Peer for PeerService {
     async fn open(&self, request: Request<Streaming<Frame>>) -> Result<Response<Incoming>, Status> {
         let caller = request
             .extensions()
-            .get::<Caller>()
+            .get::<RemoteEnd>()
             .cloned()
             .ok_or_else(|| Status::internal("the connection has no caller"))?;
         let mut frames = request.into_inner();
@@ -76,7 +76,7 @@ impl Peer for PeerService {
 }
 
 impl PeerService {
-    async fn admit(&self, caller: &Caller, hello: &Hello) -> Result<Arc<Session>, Rejection> {
+    async fn admit(&self, caller: &RemoteEnd, hello: &Hello) -> Result<Arc<Session>, Rejection> {
         let shared = &self.shared;
         let claimed = NodeId(hello.node_id);
         if hello.cluster_id != shared.cluster_id {
@@ -144,7 +144,7 @@ pub(super) fn rejection_for(
 }
 
 /// Checks that the peer claims the cluster and node id that are in its certificate.
-fn check_identity(caller: &Caller, cluster_id: &str, claimed: NodeId) -> Result<(), Rejection> {
+fn check_identity(caller: &RemoteEnd, cluster_id: &str, claimed: NodeId) -> Result<(), Rejection> {
     let certificate = match &caller.identity {
         Ok(identity) if **identity == Identity::node(cluster_id, claimed.0) => return Ok(()),
         Ok(identity)

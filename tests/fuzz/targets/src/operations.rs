@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use arbitrary::{Result, Unstructured};
 use kv_api::{Caller, Database};
 use kv_dynamo::DEFAULT_ACCOUNT;
-use kv_dynamo::{Operation, run_as_root};
+use kv_dynamo::{OperationKind, run_as_root};
 use kv_frontend::{Limits, Sizes};
 use tokio::runtime::{Builder, Runtime};
 
@@ -53,14 +53,14 @@ impl Node {
         let table = r#"{"TableName":"hash","BillingMode":"PAY_PER_REQUEST",
             "AttributeDefinitions":[{"AttributeName":"a","AttributeType":"S"}],
             "KeySchema":[{"AttributeName":"a","KeyType":"HASH"}]}"#;
-        assert_eq!(node.call(Operation::CreateTable, table).0, 200);
+        assert_eq!(node.call(OperationKind::CreateTable, table).0, 200);
         node
     }
 
     /// Stores an item whose attribute `v` is `value`, unless that is too large. Returns the status.
     pub fn store(&mut self, key: usize, value: &str) -> u16 {
         let body = format!(r#"{{"TableName":"hash","Item":{}}}"#, item(key, value));
-        let (status, _) = self.call(Operation::PutItem, &body);
+        let (status, _) = self.call(OperationKind::PutItem, &body);
         if status == 200 {
             // A response spells out the digits of a number.
             let json = value.len() + 128 * value.matches("E125").count();
@@ -73,7 +73,7 @@ impl Node {
     ///
     /// # Panics
     /// The request took more memory than it had reserved, or its error message is too long.
-    pub fn call(&self, operation: Operation, body: &str) -> (u16, String) {
+    pub fn call(&self, operation: OperationKind, body: &str) -> (u16, String) {
         let caller = Caller {
             account: DEFAULT_ACCOUNT.to_owned(),
             ..Caller::default()
@@ -327,8 +327,8 @@ impl Generator<'_> {
     }
 
     /// The operation and the members of its body.
-    fn request(&mut self) -> Result<(Operation, String)> {
-        use Operation::*;
+    fn request(&mut self) -> Result<(OperationKind, String)> {
+        use OperationKind::*;
         let bytes = self.bytes_max;
         let one = format!(r#""TableName":"hash","Key":{}"#, key(0));
         let each = r#""TableName":"hash","Key":{"a":{"S":"$"}}"#;
@@ -451,7 +451,7 @@ impl Generator<'_> {
                 )
             }
             _ => (
-                *self.input.choose(Operation::ALL)?,
+                *self.input.choose(OperationKind::ALL)?,
                 format!(r#""TableName":"hash",{}"#, self.invalid_member()?),
             ),
         })

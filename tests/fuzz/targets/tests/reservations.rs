@@ -1,7 +1,7 @@
 //! Requests that expand to much more memory or CPU time than their size. Each call is checked
 //! against its reservation.
 
-use kv_dynamo::Operation;
+use kv_dynamo::OperationKind;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -36,11 +36,11 @@ fn an_update_that_copies_a_large_value_is_rejected_before_it_makes_the_copies() 
     let appends = joined(150, |at| format!("a{at}=list_append(v,v)"));
     for actions in [copies, appends] {
         let body = format!(r#"{{{KEY},"UpdateExpression":"SET {actions}"}}"#);
-        let (_, text) = node.call(Operation::UpdateItem, &body);
+        let (_, text) = node.call(OperationKind::UpdateItem, &body);
         assert!(text.contains("Item size to update has exceeded"), "{text}");
     }
     let rename = format!(r#"{{{KEY},"UpdateExpression":"SET w=v REMOVE v"}}"#);
-    assert_eq!(node.call(Operation::UpdateItem, &rename).0, 200);
+    assert_eq!(node.call(OperationKind::UpdateItem, &rename).0, 200);
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn long_names_are_shared_and_their_repetition_is_limited() {
             )
         });
         node.call(
-            Operation::TransactGetItems,
+            OperationKind::TransactGetItems,
             &format!(r#"{{"TransactItems":[{gets}]}}"#),
         )
     };
@@ -71,7 +71,7 @@ fn a_request_with_too_many_values_is_rejected_before_it_is_decoded() {
     let body = format!(
         r#"{{"TableName":"hash","ScanFilter":{{"v":{{"ComparisonOperator":"IN","AttributeValueList":[{values}]}}}}}}"#
     );
-    let (status, text) = Node::start().call(Operation::Scan, &body);
+    let (status, text) = Node::start().call(OperationKind::Scan, &body);
     assert!(status == 400 && text.contains("MiB per request"), "{text}");
 }
 
@@ -81,11 +81,11 @@ fn placeholders_are_limited_to_2_mb() {
     let values = format!(r#""ExpressionAttributeValues":{{":v":{{"S":"{value}"}}}}"#);
     for (operation, members) in [
         (
-            Operation::DeleteItem,
+            OperationKind::DeleteItem,
             format!(r#"{KEY},"ConditionExpression":"v=:v""#),
         ),
         (
-            Operation::Scan,
+            OperationKind::Scan,
             r#""TableName":"hash","FilterExpression":"v=:v""#.into(),
         ),
     ] {
@@ -101,7 +101,7 @@ fn a_batch_whose_json_is_much_larger_than_its_items_leaves_keys_unprocessed() {
     (0..12).for_each(|key| assert_eq!(node.store(key, &value), 200));
     let keys = joined(12, |key| format!(r#"{{"a":{{"S":"{key}"}}}}"#));
     let body = format!(r#"{{"RequestItems":{{"hash":{{"Keys":[{keys}]}}}}}}"#);
-    let (status, text) = node.call(Operation::BatchGetItem, &body);
+    let (status, text) = node.call(OperationKind::BatchGetItem, &body);
     assert_eq!(status, 200, "{text}");
     let (items, unprocessed) = text.split_once("UnprocessedKeys").expect("a batch");
     let count = |text: &str| text.matches(r#""a":"#).count();
@@ -116,8 +116,11 @@ fn a_condition_that_compares_large_attributes_too_often_is_rejected() {
     for (count, is_rejected) in [(3, false), (2000, true)] {
         let tests = joined(count, |_| test.into());
         for (operation, members) in [
-            (Operation::Scan, r#""TableName":"hash","ScanFilter""#.into()),
-            (Operation::UpdateItem, format!(r#"{KEY},"Expected""#)),
+            (
+                OperationKind::Scan,
+                r#""TableName":"hash","ScanFilter""#.into(),
+            ),
+            (OperationKind::UpdateItem, format!(r#"{KEY},"Expected""#)),
         ] {
             let (status, text) = node.call(operation, &format!("{{{members}:{{{tests}}}}}"));
             let is_too_expensive = text.contains("too many times");
@@ -138,7 +141,7 @@ fn the_largest_batches_fit_on_the_smallest_node() {
         format!(r#"{{"PutRequest":{{"Item":{{"a":{{"S":"{key}"}},"v":{value}}}}}}}"#)
     });
     let batch = format!(r#"{{"RequestItems":{{"hash":[{puts}]}}}}"#);
-    assert_eq!(node.call(Operation::BatchWriteItem, &batch).0, 200);
+    assert_eq!(node.call(OperationKind::BatchWriteItem, &batch).0, 200);
 
     let value = format!(r#"{{"S":"{}"}}"#, "x".repeat(409_000));
     let inserts = joined(25, |key| {
@@ -147,7 +150,7 @@ fn the_largest_batches_fit_on_the_smallest_node() {
         )
     });
     let (status, text) = node.call(
-        Operation::BatchExecuteStatement,
+        OperationKind::BatchExecuteStatement,
         &format!(r#"{{"Statements":[{inserts}]}}"#),
     );
     assert!(status == 200 && !text.contains("Error"), "{text}");
@@ -155,7 +158,7 @@ fn the_largest_batches_fit_on_the_smallest_node() {
 
 #[test]
 fn long_lists_in_table_operations_stay_within_their_reservations() {
-    use Operation::{CreateTable, RestoreTableToPointInTime as Restore, UpdateTable};
+    use OperationKind::{CreateTable, RestoreTableToPointInTime as Restore, UpdateTable};
     let key = r#""KeySchema":[{"AttributeName":"a","KeyType":"HASH"}]"#;
     let index = format!(r#"{{"IndexName":"abc",{key},"Projection":{{}}}}"#);
     let required = format!(

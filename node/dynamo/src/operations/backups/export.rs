@@ -15,7 +15,7 @@ use super::{convert_error, milliseconds, parse, recovery, with_location};
 use crate::describe::{label, seconds};
 use crate::error::Error;
 use crate::input::Text;
-use crate::operations::Context;
+use crate::operations::OperationContext;
 use crate::operations::arns::{self, Arn};
 use crate::output::{self, Object};
 
@@ -208,7 +208,11 @@ fn date(seconds: f64) -> String {
 }
 
 /// `ExportTableToPointInTime`
-pub async fn start(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn start(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Export<'_> = parse(context, body)?;
     let arn = request.arn()?;
     request.check()?;
@@ -228,7 +232,7 @@ pub async fn start(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Res
     if table.settings.is_leaderless() {
         return Err(Unsupported::Exports.error(&table.name).into());
     }
-    let now_ms = context.database.now_ms();
+    let now_ms = context.catalog().now_ms();
     request.check_times(seconds(now_ms), seconds(table.created_ms))?;
     let window = recovery::require(context, &table)?;
     let request = request.into_request()?;
@@ -269,7 +273,11 @@ struct Describe<'a> {
 }
 
 /// `DescribeExport`
-pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn describe(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let arn = parse::<Describe<'_>>(context, body)?.export_arn;
     let export = transfers::find(context, &arn, "export", all(context).await?)?;
     let export = export.ok_or_else(|| arns::export_not_found(context, &arn))?;
@@ -278,19 +286,27 @@ pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> 
 }
 
 /// `ListExports`
-pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn list(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let listing: Listing<'_> = parse(context, body)?;
     let exports = all(context).await?;
     listing.write(context, "ExportSummaries", &exports, out, write_summary)
 }
 
-async fn all(context: &Context<'_>) -> Result<Vec<Transfer<ExportRequest>>, Error> {
+async fn all(context: &OperationContext<'_>) -> Result<Vec<Transfer<ExportRequest>>, Error> {
     context.refresh().await?;
-    let backups = context.database.backups();
+    let backups = context.catalog().backups();
     Ok(backups.map_or_else(Vec::new, |all| all.exports(&context.caller.account)))
 }
 
-fn write_summary(o: &mut Object<'_>, context: &Context<'_>, export: &Transfer<ExportRequest>) {
+fn write_summary(
+    o: &mut Object<'_>,
+    context: &OperationContext<'_>,
+    export: &Transfer<ExportRequest>,
+) {
     let table = transfers::table_arn(context, export);
     o.string("ExportArn", &format!("{table}/export/{}", export.id));
     let status = match export.status {
@@ -306,7 +322,11 @@ fn write_summary(o: &mut Object<'_>, context: &Context<'_>, export: &Transfer<Ex
     o.string("ExportType", kind);
 }
 
-fn write_description(context: &Context<'_>, export: &Transfer<ExportRequest>, out: &mut Vec<u8>) {
+fn write_description(
+    context: &OperationContext<'_>,
+    export: &Transfer<ExportRequest>,
+    out: &mut Vec<u8>,
+) {
     let request = &export.request;
     let members = |o: &mut Object<'_>| {
         write_summary(o, context, export);

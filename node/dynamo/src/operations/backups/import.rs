@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::input::Text;
 use crate::operations::create_table::{self, Definition, KeyElement, OnDemand, Throughput};
 use crate::operations::encryption::{self, Encryption};
-use crate::operations::{Context, arns, indexes, table_checks, vectors};
+use crate::operations::{OperationContext, arns, indexes, table_checks, vectors};
 use crate::output::{self, Object};
 use crate::policy::Part;
 
@@ -145,7 +145,7 @@ struct Parameters<'a> {
 
 impl Parameters<'_> {
     /// Runs the same checks as `CreateTable`, and returns the definition.
-    fn table(&self, context: &Context<'_>) -> Result<NewTable, Error> {
+    fn table(&self, context: &OperationContext<'_>) -> Result<NewTable, Error> {
         let mode = self.billing_mode.as_deref().unwrap_or("PROVISIONED");
         let billing = create_table::billing(Some(mode), self.provisioned_throughput)?;
         let global = self.global_secondary_indexes.as_deref();
@@ -190,7 +190,11 @@ impl Parameters<'_> {
 }
 
 /// `ImportTable`
-pub async fn start(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn start(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request = parse::<Import<'_>>(context, body)?.into_request()?;
     let parameters = serde_json::from_str::<Parameters<'_>>(&request.table_parameters);
     let table = parameters
@@ -198,7 +202,7 @@ pub async fn start(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Res
         .table(context)?;
     context.authorize_by_name(&table.name, Part::Table)?;
     context.catch_up().await?;
-    let now_ms = context.database.now_ms();
+    let now_ms = context.catalog().now_ms();
     let has_token = |import: &Transfer<ImportRequest>| {
         import.request.client_token == request.client_token
             && transfers::is_token_valid(import, now_ms)
@@ -217,7 +221,7 @@ pub async fn start(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Res
     Ok(())
 }
 
-async fn check_name_is_free(context: &Context<'_>, name: &str) -> Result<(), Error> {
+async fn check_name_is_free(context: &OperationContext<'_>, name: &str) -> Result<(), Error> {
     match context.table(name).await {
         Ok(_) => Err(Error::ResourceInUse(format!(
             "Table already exists: {name}"
@@ -235,7 +239,11 @@ struct Describe<'a> {
 }
 
 /// `DescribeImport`
-pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn describe(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let arn = parse::<Describe<'_>>(context, body)?.import_arn;
     context.refresh().await?;
     let import = transfers::find(context, &arn, "import", all(context))?;
@@ -245,7 +253,11 @@ pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> 
 }
 
 /// `ListImports`
-pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn list(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let listing: Listing<'_> = parse(context, body)?;
     context.refresh().await?;
     listing.write(
@@ -257,12 +269,16 @@ pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
     )
 }
 
-fn all(context: &Context<'_>) -> Vec<Transfer<ImportRequest>> {
-    let backups = context.database.backups();
+fn all(context: &OperationContext<'_>) -> Vec<Transfer<ImportRequest>> {
+    let backups = context.catalog().backups();
     backups.map_or_else(Vec::new, |all| all.imports(&context.caller.account))
 }
 
-fn write_summary(o: &mut Object<'_>, context: &Context<'_>, import: &Transfer<ImportRequest>) {
+fn write_summary(
+    o: &mut Object<'_>,
+    context: &OperationContext<'_>,
+    import: &Transfer<ImportRequest>,
+) {
     let table = transfers::table_arn(context, import);
     o.string("ImportArn", &format!("{table}/import/{}", import.id));
     let status = match import.status {
@@ -283,7 +299,11 @@ fn write_summary(o: &mut Object<'_>, context: &Context<'_>, import: &Transfer<Im
     o.string("InputFormat", format);
 }
 
-fn write_description(context: &Context<'_>, import: &Transfer<ImportRequest>, out: &mut Vec<u8>) {
+fn write_description(
+    context: &OperationContext<'_>,
+    import: &Transfer<ImportRequest>,
+    out: &mut Vec<u8>,
+) {
     let request = &import.request;
     let members = |o: &mut Object<'_>| {
         write_summary(o, context, import);

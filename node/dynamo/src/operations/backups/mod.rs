@@ -22,19 +22,22 @@ use kv_api::tables::{Table, TableStatus};
 use serde::Deserialize;
 
 pub use self::restore::{cancel_load, write_restore_summary};
-use super::{Context, Operation, read};
+use super::{OperationContext, OperationKind, read};
 use crate::auth::digits_of;
 use crate::error::Error;
 use crate::input::{of_generated, table_name_of};
 
 /// Validates a body against the service model, and deserializes it.
-fn parse<'b, T: Deserialize<'b>>(context: &Context<'_>, body: &'b [u8]) -> Result<T, Error> {
+fn parse<'b, T: Deserialize<'b>>(
+    context: &OperationContext<'_>,
+    body: &'b [u8],
+) -> Result<T, Error> {
     read(of_generated(context.operation.name())?, body)
 }
 
 /// Returns the backups of a cluster that has a location for them.
-fn with_location(context: &Context<'_>) -> Result<Arc<dyn Backups>, Error> {
-    let backups = context.database.backups().filter(|all| all.has_location());
+fn with_location(context: &OperationContext<'_>) -> Result<Arc<dyn Backups>, Error> {
+    let backups = context.catalog().backups().filter(|all| all.has_location());
     // ContinuousBackupsUnavailableException would tell clients to retry, which Terraform does for
     // minutes.
     backups.ok_or(Error::NoBackupLocation(context.operation.name()))
@@ -46,7 +49,7 @@ fn table_not_found(name: &str) -> Error {
 }
 
 /// Looks up a table. A missing table is a `TableNotFoundException`, as in the newer operations.
-async fn find_table(context: &Context<'_>, name: &str) -> Result<Arc<Table>, Error> {
+async fn find_table(context: &OperationContext<'_>, name: &str) -> Result<Arc<Table>, Error> {
     context.table(name).await.map_err(|error| match error {
         Error::ResourceNotFound(_) => table_not_found(name),
         other => other,
@@ -55,7 +58,10 @@ async fn find_table(context: &Context<'_>, name: &str) -> Result<Arc<Table>, Err
 
 /// Like [`find_table`], but a table that is being created counts as missing (ack-api-quirks,
 /// DDB-BACKUP-001). So does one that is being deleted.
-async fn find_active_table(context: &Context<'_>, name: &str) -> Result<Arc<Table>, Error> {
+async fn find_active_table(
+    context: &OperationContext<'_>,
+    name: &str,
+) -> Result<Arc<Table>, Error> {
     let table = find_table(context, name).await?;
     match table.status {
         TableStatus::Active | TableStatus::Updating => Ok(table),
@@ -75,8 +81,8 @@ fn milliseconds(seconds: f64) -> u64 {
 }
 
 /// Returns the exception that the current operation has for an error.
-fn convert_error(context: &Context<'_>, error: BackupError) -> Error {
-    use Operation::{
+fn convert_error(context: &OperationContext<'_>, error: BackupError) -> Error {
+    use OperationKind::{
         ExportTableToPointInTime, ImportTable, RestoreTableFromBackup, RestoreTableToPointInTime,
     };
     let message = error.to_string();

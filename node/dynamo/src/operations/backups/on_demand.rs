@@ -14,7 +14,7 @@ use super::{convert_error, find_active_table, milliseconds, parse, table_arn, wi
 use crate::describe::{self, label, seconds};
 use crate::error::Error;
 use crate::input::{Int, Text, table_name_of};
-use crate::operations::{Context, arns};
+use crate::operations::{OperationContext, arns};
 use crate::output::{self, Object};
 use crate::policy::Part;
 
@@ -31,7 +31,11 @@ struct Create<'a> {
 }
 
 /// `CreateBackup`
-pub async fn create(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn create(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Create<'_> = parse(context, body)?;
     context.catch_up().await?;
     let table = find_active_table(context, &request.table_name).await?;
@@ -63,7 +67,7 @@ pub(super) fn not_found(arn: &str) -> Error {
 /// that may not read a table could read a copy of it. Once the table is deleted, the policy that it
 /// had at the time of the backup applies.
 pub(super) async fn find(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     arn: &str,
 ) -> Result<(Arc<dyn Backups>, Backup, Table), Error> {
     let (name, id) = arns::check_backup(context, arn)?.table_and_id();
@@ -72,12 +76,12 @@ pub(super) async fn find(
     let account = &context.caller.account;
     let part = Part::Copy("backup", id);
     let absent = || (context.authorize_by_name(name, part).err()).unwrap_or_else(|| not_found(arn));
-    let backups = context.database.backups().ok_or_else(absent)?;
+    let backups = context.catalog().backups().ok_or_else(absent)?;
     let found = backups.backup(account, name, id);
     let (backup, table) = found.ok_or_else(absent)?;
     let action = context.operation.name();
     match context
-        .database
+        .catalog()
         .table(account, name, context.deadline)
         .await
     {
@@ -91,7 +95,11 @@ pub(super) async fn find(
 }
 
 /// `DescribeBackup`
-pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn describe(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Named<'_> = parse(context, body)?;
     let (_, backup, table) = find(context, &request.backup_arn).await?;
     write_description(context, &backup, &table, out);
@@ -99,7 +107,11 @@ pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> 
 }
 
 /// `DeleteBackup` (ack-api-quirks, DDB-BACKUP-005, -015).
-pub async fn delete(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn delete(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Named<'_> = parse(context, body)?;
     let arn = &*request.backup_arn;
     let (backups, mut backup, table) = find(context, arn).await?;
@@ -153,7 +165,11 @@ impl List<'_> {
 }
 
 /// `ListBackups`. The table need not exist (ack-api-quirks, DDB-BACKUP-014, DDB-TABLE-014, -442).
-pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn list(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: List<'_> = parse(context, body)?;
     let lower = request.time_range_lower_bound;
     if (lower.zip(request.time_range_upper_bound)).is_some_and(|(lower, upper)| lower > upper) {
@@ -165,7 +181,7 @@ pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
     let start = start.map(|arn| arns::check_start(context.region, arn));
     let (start_table, start_id) = start.transpose()?.map_or(("", ""), |a| a.table_and_id());
     context.refresh().await?;
-    let backups = context.database.backups();
+    let backups = context.catalog().backups();
     let mut found = backups.map_or_else(Vec::new, |all| all.backups(&context.caller.account));
     found.retain(|backup| context.permissions.covers(&backup.table_name));
     // Pages follow the ids, so that the backup at which a page ended may have been deleted since.
@@ -191,7 +207,7 @@ pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
     Ok(())
 }
 
-fn arn(context: &Context<'_>, backup: &Backup) -> String {
+fn arn(context: &OperationContext<'_>, backup: &Backup) -> String {
     let table = table_arn(context.region, &context.caller.account, &backup.table_name);
     format!("{table}/backup/{}", backup.id)
 }
@@ -204,7 +220,7 @@ fn type_name(creator: Creator) -> &'static str {
     }
 }
 
-fn write_table_names(o: &mut Object<'_>, context: &Context<'_>, backup: &Backup) {
+fn write_table_names(o: &mut Object<'_>, context: &OperationContext<'_>, backup: &Backup) {
     let name = &backup.table_name;
     o.string("TableName", name);
     o.string("TableId", &backup.table_uuid);
@@ -212,7 +228,7 @@ fn write_table_names(o: &mut Object<'_>, context: &Context<'_>, backup: &Backup)
     o.string("TableArn", &arn);
 }
 
-fn write_details(o: &mut Object<'_>, context: &Context<'_>, backup: &Backup) {
+fn write_details(o: &mut Object<'_>, context: &OperationContext<'_>, backup: &Backup) {
     o.string("BackupArn", &arn(context, backup));
     o.string("BackupName", &backup.name);
     o.number("BackupSizeBytes", backup.bytes);
@@ -230,7 +246,12 @@ fn write_details(o: &mut Object<'_>, context: &Context<'_>, backup: &Backup) {
     }
 }
 
-fn write_description(context: &Context<'_>, backup: &Backup, table: &Table, out: &mut Vec<u8>) {
+fn write_description(
+    context: &OperationContext<'_>,
+    backup: &Backup,
+    table: &Table,
+    out: &mut Vec<u8>,
+) {
     let source = |o: &mut Object<'_>| {
         write_table_names(o, context, backup);
         o.number("TableSizeBytes", table.size_bytes);

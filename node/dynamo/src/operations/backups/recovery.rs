@@ -12,14 +12,18 @@ use crate::describe::seconds;
 use crate::error::Error;
 use crate::input::{Bool, Int, TABLE_NAME_ONLY, Text};
 use crate::operations::describe_table::Request;
-use crate::operations::{Context, read};
+use crate::operations::{OperationContext, read};
 use crate::output;
 
 /// The recovery period if a request names none, in days.
 const DAYS_DEFAULT: u32 = 35;
 
 /// `DescribeContinuousBackups`
-pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn describe(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
     let table = find_table(context, &request.table_name).await?;
     write_description(recovery_of(context, &table), out);
@@ -42,7 +46,11 @@ struct Specification {
 }
 
 /// `UpdateContinuousBackups`
-pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn update(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Update<'_> = parse(context, body)?;
     let wanted = &request.point_in_time_recovery_specification;
     let period = wanted.recovery_period_in_days;
@@ -59,7 +67,7 @@ pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Re
     context.catch_up().await?;
     let table = find_active_table(context, &request.table_name).await?;
     let backups = match days {
-        0 => context.database.backups(),
+        0 => context.catalog().backups(),
         _ => Some(with_location(context)?),
     };
     if let Some(backups) = backups {
@@ -73,15 +81,15 @@ pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Re
     Ok(())
 }
 
-fn recovery_of(context: &Context<'_>, table: &Table) -> Option<Recovery> {
-    context.database.backups()?.recovery(table.id)
+fn recovery_of(context: &OperationContext<'_>, table: &Table) -> Option<Recovery> {
+    context.catalog().backups()?.recovery(table.id)
 }
 
 /// Returns the recovery window of a table.
 ///
 /// # Errors
 /// Fails if point-in-time recovery is disabled.
-pub fn require(context: &Context<'_>, table: &Table) -> Result<Recovery, Error> {
+pub fn require(context: &OperationContext<'_>, table: &Table) -> Result<Recovery, Error> {
     if table.settings.is_leaderless() {
         return Err(Unsupported::PointInTimeRecovery.error(&table.name).into());
     }

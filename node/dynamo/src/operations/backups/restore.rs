@@ -21,7 +21,7 @@ use crate::operations::arns::{self, Arn};
 use crate::operations::create_table::{OnDemand, Throughput};
 use crate::operations::encryption::{self, Encryption};
 use crate::operations::indexes::{self, IndexOverrides};
-use crate::operations::{Context, table_checks, vectors};
+use crate::operations::{OperationContext, table_checks, vectors};
 use crate::output::{self, Object};
 use crate::policy::Part;
 
@@ -67,7 +67,7 @@ impl Target<'_> {
     }
 
     /// Returns the definition of the new table.
-    fn table(&self, context: &Context<'_>, source: &Table) -> Result<NewTable, Error> {
+    fn table(&self, context: &OperationContext<'_>, source: &Table) -> Result<NewTable, Error> {
         let name = &*self.target_table_name;
         context.authorize_by_name(name, Part::Table)?;
         let billing = self.billing(source.billing)?;
@@ -110,7 +110,7 @@ impl Target<'_> {
 
 /// Starts the restore of `table` that `body` describes, and writes the response.
 async fn start(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     backups: &dyn Backups,
     (table, source): (&Table, RestoreSource),
     body: &[u8],
@@ -146,7 +146,7 @@ struct FromBackup<'a> {
 
 /// `RestoreTableFromBackup` (ack-api-quirks, DDB-TABLE-273, -274).
 pub async fn from_backup(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -204,7 +204,7 @@ impl ToPointInTime<'_> {
     }
 
     /// Looks up the table to restore (ack-api-quirks, DDB-TABLE-272, -442).
-    async fn source(&self, context: &Context<'_>) -> Result<Arc<Table>, Error> {
+    async fn source(&self, context: &OperationContext<'_>) -> Result<Arc<Table>, Error> {
         let name = self.source_table_name.as_deref();
         match (self.source_table_arn.as_deref(), name) {
             (Some(_), Some(_)) => Err(Error::validation(
@@ -218,7 +218,11 @@ impl ToPointInTime<'_> {
         }
     }
 
-    async fn source_of_arn(&self, context: &Context<'_>, text: &str) -> Result<Arc<Table>, Error> {
+    async fn source_of_arn(
+        &self,
+        context: &OperationContext<'_>,
+        text: &str,
+    ) -> Result<Arc<Table>, Error> {
         if !text.starts_with("arn:") {
             return Err(Error::invalid(format_args!(
                 "ARNs must start with 'arn:': {text}"
@@ -244,7 +248,7 @@ impl ToPointInTime<'_> {
 
 /// `RestoreTableToPointInTime`
 pub async fn to_point_in_time(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -273,8 +277,8 @@ pub async fn to_point_in_time(
 }
 
 /// Adds the `RestoreSummary` to the description of a table that a restore has created.
-pub fn write_restore_summary(o: &mut Object<'_>, context: &Context<'_>, table: &Table) {
-    let backups = context.database.backups();
+pub fn write_restore_summary(o: &mut Object<'_>, context: &OperationContext<'_>, table: &Table) {
+    let backups = context.catalog().backups();
     let Some(summary) = backups.and_then(|backups| backups.restore_summary(table.id)) else {
         return;
     };
@@ -292,9 +296,12 @@ pub fn write_restore_summary(o: &mut Object<'_>, context: &Context<'_>, table: &
 
 /// Cancels the restore or the import that is creating a table. Returns the table as it is being
 /// deleted, or `None` if no such job runs.
-pub async fn cancel_load(context: &Context<'_>, table: &Table) -> Result<Option<Table>, Error> {
+pub async fn cancel_load(
+    context: &OperationContext<'_>,
+    table: &Table,
+) -> Result<Option<Table>, Error> {
     let is_creating = table.status == TableStatus::Creating;
-    let Some(backups) = context.database.backups().filter(|_| is_creating) else {
+    let Some(backups) = context.catalog().backups().filter(|_| is_creating) else {
         return Ok(None);
     };
     let cancelled = backups.cancel_load(table.id, context.deadline).await;

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use crate::describe::seconds;
 use crate::error::Error;
 use crate::input::{Int, Text, table_name_of};
-use crate::operations::{Context, arns};
+use crate::operations::{OperationContext, arns};
 use crate::output::{self, Object};
 use crate::policy::Part;
 
@@ -37,7 +37,7 @@ pub fn conflict(exception: &'static str) -> Error {
     Error::Named(exception, message.into())
 }
 
-pub fn table_arn<R>(context: &Context<'_>, transfer: &Transfer<R>) -> String {
+pub fn table_arn<R>(context: &OperationContext<'_>, transfer: &Transfer<R>) -> String {
     super::table_arn(
         context.region,
         &context.caller.account,
@@ -50,7 +50,7 @@ pub fn table_arn<R>(context: &Context<'_>, transfer: &Transfer<R>) -> String {
 /// # Errors
 /// The caller's key does not cover the table in the ARN.
 pub fn find<R>(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     arn: &str,
     kind: &'static str,
     all: Vec<Transfer<R>>,
@@ -95,11 +95,11 @@ impl Listing<'_> {
     /// Writes one page of `all`, newest first. Ids begin with the start time.
     pub fn write<R>(
         &self,
-        context: &Context<'_>,
+        context: &OperationContext<'_>,
         member: &str,
         all: &[Transfer<R>],
         out: &mut Vec<u8>,
-        write_summary: fn(&mut Object<'_>, &Context<'_>, &Transfer<R>),
+        write_summary: fn(&mut Object<'_>, &OperationContext<'_>, &Transfer<R>),
     ) -> Result<(), Error> {
         let last_id = self.last_id()?;
         let table = self.table_arn.as_deref().map(table_name_of);
@@ -125,7 +125,7 @@ impl Listing<'_> {
 }
 
 /// Writes the table's ARN and the times.
-pub fn write_common<R>(o: &mut Object<'_>, context: &Context<'_>, transfer: &Transfer<R>) {
+pub fn write_common<R>(o: &mut Object<'_>, context: &OperationContext<'_>, transfer: &Transfer<R>) {
     o.string("TableArn", &table_arn(context, transfer));
     o.float("StartTime", seconds(transfer.started_ms));
     if let Some(ended_ms) = transfer.ended_ms {

@@ -6,7 +6,7 @@ use kv_api::ChangeLogState;
 use kv_api::tables::{Stream, Table, TableStatus};
 use serde::Deserialize;
 
-use super::super::{Context, read};
+use super::super::{OperationContext, read};
 use super::{Shard, ShardId, Tag, find, logs_of, sequence, shards_of};
 use crate::describe::{label, view};
 use crate::error::Error;
@@ -62,7 +62,11 @@ fn status(table: &Table, stream: &Stream, logs: &BTreeMap<u64, ChangeLogState>) 
     }
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&DESCRIBE_STREAM, body)?;
     let found = find(context, &request.stream_arn).await?;
     let limit = request

@@ -5,18 +5,16 @@ use std::cmp::Ordering;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use kv_api::change_log::ChangeRecord;
 use kv_api::change_log::{ITERATOR_MS, STREAM_VISIBLE_MS, key_after, key_at, position_of};
 use kv_api::ids::GroupId;
 use kv_api::time::HlcTimestamp;
 use kv_api::{ChangeLogState, Rows};
-use prost::Message as _;
 use serde::Deserialize;
 
-use super::super::{Context, read};
+use super::super::{OperationContext, read};
 use super::{
     Found, Shard, ShardId, Tag, find, has_partition, log_of, number_of, parse_sequence,
-    position_at, sequence, shards_of,
+    position_at, record, sequence, shards_of,
 };
 use crate::error::Error;
 use crate::input::{GET_SHARD_ITERATOR, Text};
@@ -102,7 +100,11 @@ impl Iterator {
     }
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&GET_SHARD_ITERATOR, body)?;
     let found = find(context, &request.stream_arn).await?;
     let (after, seen) = start(context, &request, &found).await?;
@@ -111,7 +113,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         shard: ShardId::parse(&request.shard_id).ok_or_else(no_shard)?,
         after,
         seen,
-        created_ms: context.database.now_ms(),
+        created_ms: context.catalog().now_ms(),
     };
     output::object(out, |o| o.string("ShardIterator", &iterator.encode()));
     Ok(())
@@ -138,7 +140,7 @@ pub fn rolled_back() -> Error {
 /// Checks that the change at `position` is the one from which `tag` was made, unless it has been
 /// trimmed.
 pub async fn check_tag(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     found: &Found,
     group: GroupId,
     (position, tag): &(Bytes, Tag),
@@ -149,7 +151,7 @@ pub async fn check_tag(
     let range = (key_at(group, position), key_after(group, position));
     let (database, caller) = (context.database, &context.caller);
     let is_same = match first_change(context, group.0, range).await? {
-        Some((_, value)) => ChangeRecord::decode(value).is_ok_and(|it| Tag::of(&it) == *tag),
+        Some((_, value)) => Tag::of(&record::decode(value)?) == *tag,
         None => {
             // The state must be newer than the rows, or the change could be trimmed in between.
             let log = log_of(&**database, caller, group.0, context.deadline).await?;
@@ -163,7 +165,7 @@ pub async fn check_tag(
 
 /// Returns the key and the value of the first change of a partition in a range of keys.
 async fn first_change(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     group: u64,
     (start, end): (Bytes, Bytes),
 ) -> Result<Option<(Bytes, Bytes)>, Error> {
@@ -185,7 +187,7 @@ fn no_shard() -> Error {
 
 /// Returns the position after which the requested iterator starts, and [`Iterator::seen`].
 async fn start(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     request: &Request<'_>,
     found: &Found,
 ) -> Result<(Bytes, (Bytes, Tag)), Error> {
@@ -211,7 +213,7 @@ async fn start(
             "SequenceNumber must not be specified when ShardIteratorType is AT_TIMESTAMP",
         )),
         ("AT_TIMESTAMP", None) => {
-            let from_ms = timestamp_ms(request, context.database.now_ms())?;
+            let from_ms = timestamp_ms(request, context.catalog().now_ms())?;
             at_time(context, found, shard, &log, from_ms).await
         }
         ("TRIM_HORIZON", None) => at_time(context, found, shard, &log, 0).await,
@@ -258,14 +260,14 @@ async fn start(
 
 /// Returns the position before the shard's first visible record that is not older than `from_ms`.
 async fn at_time(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     found: &Found,
     shard: Shard,
     log: &ChangeLogState,
     from_ms: u64,
 ) -> Result<Bytes, Error> {
     // The log retains more than is visible, because its oldest record can be trimmed at any time.
-    let from_ms = from_ms.max(context.database.now_ms().saturating_sub(STREAM_VISIBLE_MS));
+    let from_ms = from_ms.max(context.catalog().now_ms().saturating_sub(STREAM_VISIBLE_MS));
     if from_ms <= found.stream.created_ms {
         return Ok(Bytes::new());
     }
@@ -301,7 +303,7 @@ fn timestamp_ms(request: &Request<'_>, now_ms: u64) -> Result<u64, Error> {
 /// positions of one shard. Changes are ordered by time, so this is a binary search, which takes
 /// about 40 single-row reads.
 async fn seek(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     group: u64,
     (began, ended): (Bytes, Bytes),
     from_ms: u64,
@@ -313,11 +315,13 @@ async fn seek(
         let middle = low + (high - low) / 2;
         let key = |number| key_at(GroupId(group), &position_at(number));
         let found = first_change(context, group, (key(middle), key(high))).await?;
-        let older = found.and_then(|(key, value)| {
-            let change = ChangeRecord::decode(value).ok()?;
-            let is_older = HlcTimestamp(change.timestamp).wall_ms() < from_ms;
-            number_of(&position_of(&key)).filter(|_| is_older)
-        });
+        let older = match found {
+            Some((key, value)) => {
+                let is_older = HlcTimestamp(record::decode(value)?.timestamp).wall_ms() < from_ms;
+                number_of(&position_of(&key)).filter(|_| is_older)
+            }
+            None => None,
+        };
         match older {
             Some(number) => low = number + 1,
             None => high = middle,

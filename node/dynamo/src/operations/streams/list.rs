@@ -8,7 +8,7 @@ use kv_api as api;
 use kv_api::tables::{Stream, Table};
 use serde::Deserialize;
 
-use super::super::{Context, read};
+use super::super::{OperationContext, read};
 use super::arn_of;
 use crate::describe::label;
 use crate::error::Error;
@@ -29,7 +29,11 @@ struct Request<'a> {
     exclusive_start_stream_arn: Option<Text<'a>>,
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&LIST_STREAMS, body)?;
     let limit = request
         .limit
@@ -78,27 +82,33 @@ fn sort_key(arn: &str) -> (Reverse<&str>, &str) {
 
 /// Returns the caller's tables by ID, including deleted ones, optionally filtered by name.
 async fn tables(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     name: Option<&str>,
 ) -> Result<BTreeMap<u64, Arc<Table>>, Error> {
     let (database, account) = (context.database, &context.caller.account);
     let names = match name {
         Some(name) => vec![name.to_owned()],
         None => {
-            let all = database.tables(account, None, TABLES_MAX, context.deadline);
+            let all = database
+                .catalog()
+                .tables(account, None, TABLES_MAX, context.deadline);
             all.await?
         }
     };
     let mut tables = Vec::new();
     for name in names {
-        match database.table(account, &name, context.deadline).await {
+        match database
+            .catalog()
+            .table(account, &name, context.deadline)
+            .await
+        {
             Ok(table) => tables.push(table),
             Err(api::Error::TableNotFound(_)) => {}
             Err(error) => return Err(error.into()),
         }
     }
     // Read the deleted tables last, so that a concurrent deletion cannot hide a table.
-    tables.extend(database.deleted_tables(account, name));
+    tables.extend(database.catalog().deleted_tables(account, name));
     tables.retain(|table| context.permissions.covers(&table.name));
     let by_id = tables.into_iter().map(|table| (table.id.0, table));
     Ok(by_id.collect())

@@ -29,7 +29,7 @@ use kv_api::time::HlcTimestamp;
 use kv_api::{Caller, ChangeLogState, Rows};
 use tokio::task::JoinSet;
 
-use super::Context;
+use super::OperationContext;
 use super::counts::CONCURRENCY_MAX;
 use crate::describe::{arn, label};
 use crate::error::Error;
@@ -169,7 +169,7 @@ fn no_stream(arn: &str) -> Error {
 }
 
 /// Looks up and authorizes a stream by its ARN.
-async fn find(context: &Context<'_>, stream_arn: &str) -> Result<Found, Error> {
+async fn find(context: &OperationContext<'_>, stream_arn: &str) -> Result<Found, Error> {
     match find_known(context, stream_arn).await {
         // The client may have learned of a new stream from a node with newer metadata.
         Err(Error::ResourceNotFound(_)) => {
@@ -180,7 +180,7 @@ async fn find(context: &Context<'_>, stream_arn: &str) -> Result<Found, Error> {
     }
 }
 
-async fn find_known(context: &Context<'_>, stream_arn: &str) -> Result<Found, Error> {
+async fn find_known(context: &OperationContext<'_>, stream_arn: &str) -> Result<Found, Error> {
     let parts = stream_arn
         .split_once(":table/")
         .and_then(|(_, rest)| rest.split_once("/stream/"));
@@ -203,11 +203,11 @@ async fn find_known(context: &Context<'_>, stream_arn: &str) -> Result<Found, Er
     let other = context.other_owner(of_table, action)?;
     let owner = other.unwrap_or(&context.caller.account);
     // Check deleted tables first, because a failed lookup by name asks the metadata leader.
-    let deleted = context.database.deleted_tables(owner, Some(name));
+    let deleted = context.catalog().deleted_tables(owner, Some(name));
     let (stream, table) = match deleted.into_iter().find_map(with_stream) {
         Some(found) => found,
         None => {
-            let found = context.database.table(owner, name, context.deadline);
+            let found = context.catalog().table(owner, name, context.deadline);
             let table = found.await.map_err(|error| match error {
                 kv_api::Error::TableNotFound(_) => absent(),
                 other => other.into(),
@@ -228,9 +228,13 @@ fn arn_of(table: &Table, stream: &Stream, region: &str) -> String {
 }
 
 /// Returns whether the Raft group `group` is a partition of the table.
-async fn has_partition(context: &Context<'_>, table: &Table, group: u64) -> Result<bool, Error> {
+async fn has_partition(
+    context: &OperationContext<'_>,
+    table: &Table,
+    group: u64,
+) -> Result<bool, Error> {
     let is_known = || {
-        let partitions = context.database.partitions(table.id.0);
+        let partitions = context.catalog().partitions(table.id.0);
         partitions.iter().any(|(known, _)| *known == group)
     };
     if is_known() {
@@ -260,12 +264,12 @@ pub(super) async fn log_of(
 /// other. It also waits for unresponsive partitions, because consumers discard the checkpoints of
 /// shards that are not listed.
 async fn logs_of(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     table: u64,
 ) -> Result<BTreeMap<u64, ChangeLogState>, Error> {
     let mut logs: BTreeMap<u64, ChangeLogState> = BTreeMap::new();
     loop {
-        let partitions = context.database.partitions(table);
+        let partitions = context.catalog().partitions(table);
         let mut unknown = partitions.clone();
         unknown.retain(|(group, version)| {
             logs.get(group)
@@ -292,7 +296,7 @@ async fn logs_of(
         if !partitions.iter().any(is_behind) {
             return Ok(logs);
         }
-        context.database.catch_up(context.deadline).await?;
+        context.catalog().catch_up(context.deadline).await?;
     }
 }
 

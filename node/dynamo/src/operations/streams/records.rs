@@ -5,15 +5,13 @@
 //! store a position after changes that have no record.
 
 use bytes::Bytes;
-use kv_api::change_log::ChangeRecord;
 use kv_api::change_log::{key_after, key_at, log_end, log_position, position_of};
 use kv_api::ids::GroupId;
 use kv_api::time::HlcTimestamp;
 use kv_api::{Row, Rows};
-use prost::Message as _;
 use serde::Deserialize;
 
-use super::super::{Context, read};
+use super::super::{OperationContext, read};
 use super::iterator::{self, Iterator};
 use super::{Tag, find, has_partition, no_stream, record, sequence, shards_of};
 use crate::error::Error;
@@ -39,9 +37,13 @@ struct Request<'a> {
     ringkv_progress: bool,
 }
 
-pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn run(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&GET_RECORDS, body)?;
-    let now_ms = context.database.now_ms();
+    let now_ms = context.catalog().now_ms();
     let iterator = Iterator::parse(&request.shard_iterator, now_ms)?;
     let found = find(context, &iterator.arn).await?;
     if !has_partition(context, &found.table, iterator.shard.group).await? {
@@ -123,17 +125,15 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
             is_finished = true;
             break;
         }
-        let change = ChangeRecord::decode(row.value.clone())
-            .map_err(|error| Error::Internal(format!("a change cannot be decoded: {error}")))?;
-        if at >= *began && record::is_visible(&change) {
+        let change = record::decode(row.value.clone())?;
+        if at >= *began && record::is_visible(&change)? {
             if separator.is_some() && out.len() >= JSON_BYTES_MAX {
                 (is_caught_up, is_finished) = (false, false);
                 break;
             }
             out.extend(separator.replace(b','));
             records.write(row.value.len(), out, |out| {
-                record::write(group, &at, &change, &found, context.region, out);
-                Ok(())
+                record::write(group, &at, &change, &found, context.region, out)
             });
         }
         read_until_ms = HlcTimestamp(change.timestamp).wall_ms();

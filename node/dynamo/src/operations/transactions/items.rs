@@ -102,7 +102,7 @@ impl<'a> WriteItem<'a> {
                 if kind == Kind::Put {
                     check_names(sent)?;
                 }
-                Parsed::of(kind, &mut part, limits)?;
+                ParsedExpressions::of(kind, &mut part, limits)?;
                 return Err(error);
             }
             (item, _) => item?,
@@ -111,7 +111,8 @@ impl<'a> WriteItem<'a> {
             check_item(&item).map_err(|error| Error::Validation(error.to_string()))?;
         }
         let is_too_deep = kind == Kind::Update && replace_deep_values(&mut part);
-        let Parsed { update, condition } = Parsed::of(kind, &mut part, limits)?;
+        let ParsedExpressions { update, condition } =
+            ParsedExpressions::of(kind, &mut part, limits)?;
         Ok(ParsedWrite {
             kind,
             part,
@@ -146,12 +147,12 @@ fn replace_deep_values(part: &mut WriteAction<'_>) -> bool {
 }
 
 /// The expressions of a write, each as a tree and in the form that is sent to the partition.
-struct Parsed {
+struct ParsedExpressions {
     update: Option<(Update, Expression)>,
     condition: Option<(Condition, Expression)>,
 }
 
-impl Parsed {
+impl ParsedExpressions {
     fn of(kind: Kind, part: &mut WriteAction<'_>, limits: Limits) -> Result<Self, Error> {
         let mut expressions = Expressions::new(
             part.expression_attribute_names.take(),
@@ -174,7 +175,7 @@ impl Parsed {
         if update.is_some() || condition.is_some() {
             expressions.check_all_used()?;
         }
-        Ok(Parsed { update, condition })
+        Ok(ParsedExpressions { update, condition })
     }
 }
 

@@ -21,15 +21,15 @@ use kv_api::capacity::TRANSACTION_FACTOR as FACTOR;
 use kv_api::ids::TableId;
 use kv_api::tables::Table;
 use kv_api::{self as api, GetResponse, TransactError, TransactResult};
-use kv_frontend::Reservation;
+use kv_frontend::RequestMemory;
 use kv_model::encoding::item;
 use kv_model::value::{ITEM_SIZE_MAX, Item, item_size};
 
 use self::items::{PrepareError, PreparedRead, is_empty_value, prepare_read, prepare_write};
 pub use self::statements::execute;
 use super::get_item::size;
-use super::write::{Collections, write_collections};
-use super::{Context, Execute, Operation, read};
+use super::write::{ModifiedCollections, write_collections};
+use super::{Execute, OperationContext, OperationKind, read};
 use crate::capacity::{self, Consumed, Report};
 use crate::error::{Error, Reason};
 use crate::exceeded::ExceededDetails;
@@ -49,7 +49,7 @@ pub struct TransactWriteOutput {
     /// The consumed capacity of each table, if it was requested.
     pub consumed: Vec<Consumed>,
     /// The modified collections, by table name.
-    collections: BTreeMap<String, Collections>,
+    collections: BTreeMap<String, ModifiedCollections>,
 }
 
 /// The result of `TransactGetItems`.
@@ -62,7 +62,7 @@ pub struct TransactGetOutput {
 }
 
 impl TransactGetOutput {
-    fn write_json(&self, memory: &Reservation, out: &mut Vec<u8>) -> Result<(), Error> {
+    fn write_json(&self, memory: &RequestMemory, out: &mut Vec<u8>) -> Result<(), Error> {
         let mut writer = ItemWriter::new(memory);
         output::object(out, |o| {
             capacity::write_all(o, &self.consumed);
@@ -78,7 +78,11 @@ impl TransactGetOutput {
     }
 }
 
-pub async fn write(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn write(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: TransactWriteItems<'_> = read(&TRANSACT_WRITE_ITEMS, body)?;
     let written = request.execute(context).await?;
     output::object(out, |o| {
@@ -99,7 +103,7 @@ impl Execute for TransactWriteItems<'_> {
         Some(&actions.into_iter().flatten().next()?.table_name)
     }
 
-    async fn execute(self, context: &Context<'_>) -> Result<TransactWriteOutput, Error> {
+    async fn execute(self, context: &OperationContext<'_>) -> Result<TransactWriteOutput, Error> {
         let report = Report::parse(self.return_consumed_capacity.as_deref());
         let metrics = self.return_item_collection_metrics.as_deref();
         let token = self.client_request_token.as_deref().map(str::to_owned);
@@ -109,7 +113,7 @@ impl Execute for TransactWriteItems<'_> {
 
 /// Runs a write transaction.
 async fn write_all(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     items: Vec<WriteItem<'_>>,
     token: Option<String>,
     report: Report,
@@ -163,7 +167,7 @@ async fn write_all(
             None => "ReadCapacityUnits",
         },
     );
-    let mut collections: BTreeMap<String, Collections> = BTreeMap::new();
+    let mut collections: BTreeMap<String, ModifiedCollections> = BTreeMap::new();
     for (at, (item, table)) in all.into_iter().enumerate() {
         let one = written.as_ref().and_then(|written| written.get(at));
         match (used.entry(&table, &item.table_name), one) {
@@ -191,7 +195,7 @@ async fn write_all(
 /// The coordinator continues when the client leaves, so a task keeps the memory reserved until the
 /// transaction has ended.
 async fn coordinate(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     items: usize,
     transaction: impl Future<Output = Result<TransactResult, TransactError>> + Send + 'static,
 ) -> Result<TransactResult, TransactError> {
@@ -256,7 +260,7 @@ fn check_distinct<'r>(rows: impl Iterator<Item = &'r [u8]>) -> Result<(), Error>
 /// `test_transact_write_cancellation_reasons_validationerror`), except in PartiQL, where all do.
 fn collect_valid<T>(
     prepared: Vec<(Result<T, PrepareError>, Arc<Table>)>,
-    operation: Operation,
+    operation: OperationKind,
 ) -> Result<Vec<(T, Arc<Table>)>, Error> {
     let mut all = Vec::with_capacity(prepared.len());
     let mut reasons = Vec::with_capacity(prepared.len());
@@ -282,7 +286,11 @@ fn collect_valid<T>(
     }
 }
 
-pub async fn get(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn get(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: TransactGetItems<'_> = read(&TRANSACT_GET_ITEMS, body)?;
     request
         .execute(context)
@@ -295,7 +303,7 @@ impl Execute for TransactGetItems<'_> {
     type Output = TransactGetOutput;
     const INPUT: &'static Structure = &TRANSACT_GET_ITEMS;
 
-    async fn execute(self, context: &Context<'_>) -> Result<TransactGetOutput, Error> {
+    async fn execute(self, context: &OperationContext<'_>) -> Result<TransactGetOutput, Error> {
         let report = Report::parse(self.return_consumed_capacity.as_deref());
         get_all(context, self.transact_items, report).await
     }
@@ -303,7 +311,7 @@ impl Execute for TransactGetItems<'_> {
 
 /// Runs a read transaction.
 async fn get_all(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     items: Vec<ReadItem<'_>>,
     report: Report,
 ) -> Result<TransactGetOutput, Error> {
@@ -381,7 +389,7 @@ fn check_response_size(
             None => size(encoded),
             Some(selection) => {
                 let whole = item::decode(encoded);
-                let whole = whole.map_err(|error| Error::Internal(error.to_string()))?;
+                let whole = whole.map_err(|error| Error::undecodable("item", error))?;
                 item_size(&selection.projection.apply(&whole)) as u64
             }
         };
@@ -420,7 +428,7 @@ fn transaction_error<T>(error: TransactError, items: &[(T, Arc<Table>)], region:
             let reasons = errors.into_iter().zip(items).map(|(error, (_, table))| {
                 error.map_or_else(Reason::none, |error| reason(error, table, region))
             });
-            Error::TransactionCanceled(reasons.collect())
+            Error::TransactionCanceled(reasons.collect()).with_checked_items()
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::capacity::{self, Report};
 use crate::error::{Error, Reason};
 use crate::input::{EXECUTE_TRANSACTION, Text};
 use crate::operations::statements::{keys, strip_expression_names};
-use crate::operations::{Context, read};
+use crate::operations::{OperationContext, read};
 use crate::output;
 use crate::partiql::plan::{self, RequestOptions};
 use crate::partiql::{self, Statement, limits};
@@ -42,33 +42,33 @@ struct StatementRequest<'a> {
 }
 
 /// A statement, or a condition check that is written as one.
-enum Parsed {
+enum ParsedStatement {
     Statement(Statement),
     /// `EXISTS(SELECT …)`.
     Exists(Statement),
 }
 
-impl Parsed {
+impl ParsedStatement {
     fn is_read(&self) -> bool {
-        matches!(self, Parsed::Statement(statement) if statement.is_read())
+        matches!(self, ParsedStatement::Statement(statement) if statement.is_read())
     }
 
     fn statement(&self) -> &Statement {
         match self {
-            Parsed::Statement(statement) | Parsed::Exists(statement) => statement,
+            ParsedStatement::Statement(statement) | ParsedStatement::Exists(statement) => statement,
         }
     }
 }
 
 impl StatementRequest<'_> {
-    fn parse(&self) -> Result<Parsed, Error> {
+    fn parse(&self) -> Result<ParsedStatement, Error> {
         let parameters = self.parameters.iter().flatten();
         let parameters: Vec<&str> = parameters.map(|value| value.get()).collect();
         let (statement, is_test) = partiql::parse_in_transaction(&self.statement, &parameters)?;
         Ok(if is_test {
-            Parsed::Exists(statement)
+            ParsedStatement::Exists(statement)
         } else {
-            Parsed::Statement(statement)
+            ParsedStatement::Statement(statement)
         })
     }
 
@@ -95,7 +95,11 @@ fn failed(index: usize, message: &str) -> Error {
     ))
 }
 
-pub async fn execute(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+pub async fn execute(
+    context: &OperationContext<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let request: Request<'_> = read(&EXECUTE_TRANSACTION, body)?;
     let mut parsed = Vec::with_capacity(request.transact_statements.len());
     for (index, one) in request.transact_statements.iter().enumerate() {
@@ -140,12 +144,12 @@ pub async fn execute(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> R
 }
 
 /// Replaces the failed condition of an `INSERT` with DynamoDB's `DuplicateItem` reason.
-fn translate_error(error: Error, parsed: &[Parsed]) -> Error {
+fn translate_error(error: Error, parsed: &[ParsedStatement]) -> Error {
     let Error::TransactionCanceled(mut reasons) = error else {
         return error;
     };
     for (reason, one) in reasons.iter_mut().zip(parsed) {
-        let inserts = matches!(one, Parsed::Statement(Statement::Insert { .. }));
+        let inserts = matches!(one, ParsedStatement::Statement(Statement::Insert { .. }));
         if inserts && reason.code == "ConditionalCheckFailed" {
             *reason = Reason {
                 item: reason.item.take(),
@@ -163,9 +167,9 @@ enum Planned<'a> {
 }
 
 async fn item_of<'a>(
-    context: &Context<'_>,
+    context: &OperationContext<'_>,
     index: usize,
-    parsed: &Parsed,
+    parsed: &ParsedStatement,
     options: &RequestOptions<'a>,
 ) -> Result<Planned<'a>, Error> {
     let statement = parsed.statement();
@@ -191,17 +195,17 @@ async fn item_of<'a>(
     }
     let mut write = WriteItem::default();
     match parsed {
-        Parsed::Exists(Statement::Select(select)) => {
+        ParsedStatement::Exists(Statement::Select(select)) => {
             let condition = select.condition.as_ref();
             let check = condition
                 .and_then(|condition| plan::check(&select.table, condition, &keys, options));
             let message = "EXISTS() must contain a single item read with additional condition";
             write.condition_check = Some(check.ok_or_else(|| failed(index, message))?.into());
         }
-        Parsed::Exists(_) => {
+        ParsedStatement::Exists(_) => {
             return Err(failed(index, "EXISTS must contain a SELECT statement."));
         }
-        Parsed::Statement(Statement::Select(select)) => {
+        ParsedStatement::Statement(Statement::Select(select)) => {
             let get = plan::get(select, &keys, &RequestOptions::default());
             let message = "Select statements within ExecuteTransaction must specify the primary key in the where clause.";
             let get = get.ok_or_else(|| failed(index, message))?;
@@ -213,10 +217,10 @@ async fn item_of<'a>(
             };
             return Ok(Planned::Read(ReadItem { get }));
         }
-        Parsed::Statement(Statement::Insert { table, item }) => {
+        ParsedStatement::Statement(Statement::Insert { table, item }) => {
             write.put = Some(plan::insert(table, item, &keys, options)?.into());
         }
-        Parsed::Statement(Statement::Update {
+        ParsedStatement::Statement(Statement::Update {
             table,
             changes,
             condition,
@@ -225,7 +229,7 @@ async fn item_of<'a>(
             reject_returning(index, returning.is_some())?;
             write.update = Some(plan::update(table, changes, condition, &keys, options)?.into());
         }
-        Parsed::Statement(Statement::Delete {
+        ParsedStatement::Statement(Statement::Delete {
             table,
             condition,
             returning,

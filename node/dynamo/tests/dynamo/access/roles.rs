@@ -1,6 +1,6 @@
 //! What each role may do.
 
-use kv_dynamo::Operation;
+use kv_dynamo::OperationKind;
 use serde_json::json;
 
 use super::{DENIED, Fixture, arn};
@@ -9,7 +9,7 @@ use super::{DENIED, Fixture, arn};
 #[tokio::test]
 async fn every_operation_needs_its_role() {
     let fixture = Fixture::start().await;
-    for operation in Operation::ALL.iter().map(|operation| operation.name()) {
+    for operation in OperationKind::ALL.iter().map(|operation| operation.name()) {
         let has = |words: &[&str]| words.iter().any(|word| operation.contains(word));
         let reads = has(&[
             "Get", "List", "Describe", "Query", "Scan", "Search", "Execute",

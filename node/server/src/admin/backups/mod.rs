@@ -11,7 +11,7 @@ mod origin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kv_api::Database as _;
+use kv_api::Catalog as _;
 use kv_backup::plan::{self, RestoreSource, Selection};
 use kv_backup::{Error, Host as _};
 use kv_core::meta::View;
@@ -178,7 +178,7 @@ impl Backups {
     /// Waits for the latest metadata.
     pub async fn open(service: Arc<Service>) -> Result<Backups, Status> {
         let caught_up = service
-            .client
+            .router
             .catch_up(Instant::now() + CATCH_UP_TIMEOUT)
             .await;
         caught_up.map_err(|error| Status::unavailable(error.to_string()))?;

@@ -9,7 +9,7 @@ use kv_core::api::{Caller, RequestClass};
 use kv_core::meta::View;
 use kv_core::meta::records::Table;
 use kv_core::reactor::SchedulerStatus;
-use kv_dynamo::{ConsoleCall, Ids, Operation};
+use kv_dynamo::{ConsoleCall, Ids, OperationKind};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -25,17 +25,17 @@ const DEADLINE: Duration = Duration::from_secs(8);
 const ACCOUNT_BYTES_MAX: usize = 256;
 
 /// Tables are changed through manifests or the API, so no such operation is listed.
-const ALLOWED_OPERATIONS: &[Operation] = &[
-    Operation::DescribeTable,
-    Operation::DescribeTimeToLive,
-    Operation::DescribeContinuousBackups,
-    Operation::GetItem,
-    Operation::Query,
-    Operation::Scan,
-    Operation::PutItem,
-    Operation::UpdateItem,
-    Operation::DeleteItem,
-    Operation::ExecuteStatement,
+const ALLOWED_OPERATIONS: &[OperationKind] = &[
+    OperationKind::DescribeTable,
+    OperationKind::DescribeTimeToLive,
+    OperationKind::DescribeContinuousBackups,
+    OperationKind::GetItem,
+    OperationKind::Query,
+    OperationKind::Scan,
+    OperationKind::PutItem,
+    OperationKind::UpdateItem,
+    OperationKind::DeleteItem,
+    OperationKind::ExecuteStatement,
 ];
 
 #[derive(Debug, Deserialize)]

@@ -64,7 +64,7 @@ impl Traffic {
 mod tests {
     use std::time::Duration;
 
-    use kv_dynamo::Operation;
+    use kv_dynamo::OperationKind;
 
     use super::*;
 
@@ -75,7 +75,7 @@ mod tests {
         for second in 0..=1000 {
             let (wall_ms, mono_us) = (second * 1000, second * 1_000_000);
             traffic.record(Now { wall_ms, mono_us }, &apis);
-            apis[0].served(Operation::PutItem, Duration::from_millis(2));
+            apis[0].served(OperationKind::PutItem, Duration::from_millis(2));
             apis[0].failed(None, "ThrottlingException");
         }
         let steps = traffic.latest(usize::MAX);

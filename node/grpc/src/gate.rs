@@ -23,7 +23,7 @@ use super::service::{OnlyReads, Service};
 use super::status::CallError;
 use super::{MESSAGE_BYTES_MAX, memory};
 use kv_dynamo::Error;
-use kv_frontend::{Charge, Client, Limits, body};
+use kv_frontend::{Client, Limits, PoolCharge, body};
 
 /// The path of a call of the `Kv` service, without its method.
 const KV_PATH: &str = "/ringkv.kv.v1.Kv/";
@@ -34,7 +34,7 @@ const PUBLIC_CALL_BYTES: usize = 80 << 10;
 /// The most that a client may send in such a call, in bytes. Each frame counts 64 bytes more.
 const PUBLIC_BODY_BYTES_MAX: usize = 32 << 10;
 
-pub(super) struct Router {
+pub(super) struct Gate {
     pub kv: KvServer<Service>,
     /// The services that need no authentication.
     pub public: Routes,
@@ -43,7 +43,7 @@ pub(super) struct Router {
     pub message_timeout: Duration,
 }
 
-impl Router {
+impl Gate {
     pub async fn handle(
         self: Arc<Self>,
         client: Arc<Client>,
@@ -68,7 +68,7 @@ impl Router {
 
     async fn call_public(
         &self,
-        charge: &mut Charge,
+        charge: &mut PoolCharge,
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
         charge
@@ -179,7 +179,7 @@ pub(super) struct ChargedBody {
     client: Arc<Client>,
     /// The call has changed nothing, so it may end with a throttling error if memory is short.
     may_throttle: bool,
-    _call: Option<Charge>,
+    _call: Option<PoolCharge>,
 }
 
 impl hyper::body::Body for ChargedBody {
