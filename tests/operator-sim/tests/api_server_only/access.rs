@@ -344,7 +344,7 @@ async fn a_damaged_record_of_the_cluster_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_ledger_is_restored_from_memory_or_else_reported() {
+async fn a_damaged_ledger_is_restored_from_memory_or_else_from_the_keys() {
     let mut fixture = with_ready_key().await;
     let (name, accepted) = ("rides-access-config", fixture.accepted("app"));
     let ledger = fixture.entry(name, LEDGER_NAME);
@@ -355,11 +355,7 @@ async fn a_damaged_ledger_is_restored_from_memory_or_else_reported() {
 
     fixture.merge_into((&kinds::SECRET, name), "", &planted);
     fixture.restart();
-    sleep(SOON).await;
-    let degraded = fixture.condition(&kinds::CLUSTER, "rides", "Degraded");
-    assert!(degraded.to_string().contains(LEDGER_NAME), "{degraded}");
-
-    fixture.remove(&kinds::SECRET, name);
     sleep(Duration::from_secs(120)).await;
+    assert!(format!("{:?}", fixture.entry(name, LEDGER_NAME)).contains("app"));
     assert_eq!(fixture.accepted("app"), accepted);
 }

@@ -121,13 +121,11 @@ impl Observer {
         let own = secret
             .as_ref()
             .filter(|it| is_owned_by(it, &self.desired.uid));
-        let found = match own.map(records::access_files).transpose() {
-            Err(_) if self.access.stored.is_some() => {
-                tracing::warn!(name, "restoring a damaged Secret from memory");
-                None
-            }
-            found => found?,
-        };
+        // Waiting for an administrator would block revocations, and the keys have other copies.
+        let found = own.map(records::access_files).and_then(|stored| {
+            let warn = |_: &Error| tracing::warn!(name, "rebuilding a damaged ledger of keys");
+            stored.inspect_err(warn).ok()
+        });
         let seen = &mut self.access;
         if found != seen.stored {
             // Another operator may also have written the Secrets from which keys are recovered.
