@@ -14,6 +14,7 @@ a command.
 
 import fcntl
 import hashlib
+import itertools
 import json
 import os
 import signal
@@ -21,6 +22,7 @@ import subprocess
 import sys
 import uuid
 from pathlib import Path
+from time import sleep
 
 #: Directories that hold no input of the compiler. Hidden directories are skipped too.
 SKIPPED = {"target", "node_modules", "__pycache__", "corpus", "ringkv-data"}
@@ -67,15 +69,19 @@ class SharedTarget:
 
         Commands of one clone hold the lock together. A change of clone needs it exclusively.
         """
-        while True:
+        for attempt in itertools.count():
             fcntl.flock(self.lock, fcntl.LOCK_SH)
             if self._read()["clone"] == self.clone:
                 return
             try:
                 fcntl.flock(self.lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                print(f"Waiting for another clone that uses {self.directory}", file=sys.stderr)
-                fcntl.flock(self.lock, fcntl.LOCK_EX)
+                if attempt == 0:
+                    print(f"Waiting for another clone that uses {self.directory}", file=sys.stderr)
+                # A blocking call would also wait for later commands of this clone.
+                fcntl.flock(self.lock, fcntl.LOCK_UN)
+                sleep(0.2)
+                continue
             record = self._read()
             if record["clone"] != self.clone:
                 self._set_times(record["files"])
