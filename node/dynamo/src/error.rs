@@ -182,6 +182,28 @@ impl Error {
         ))
     }
 
+    /// Logs and returns the error for stored data that cannot be decoded. `object` is its kind,
+    /// such as "item".
+    pub fn undecodable(object: &str, error: impl std::fmt::Display) -> Self {
+        tracing::error!(object, %error, "cannot decode stored data");
+        Error::Internal(format!(
+            "A stored {object} cannot be decoded ({error}). Ask the cluster's administrator to \
+             run `kubectl ringkv verify`, or to restore the table."
+        ))
+    }
+
+    /// Replaces an error whose items cannot be decoded. Writing the response is too late for that,
+    /// because its status is chosen by then.
+    pub(crate) fn with_checked_items(self) -> Self {
+        let check = |item: &Option<Bytes>| kv_model::encoding::item::decode(item.as_ref()?).err();
+        let damage = match &self {
+            Error::ConditionalCheckFailed { item } => check(item),
+            Error::TransactionCanceled(reasons) => reasons.iter().find_map(|it| check(&it.item)),
+            _ => None,
+        };
+        damage.map_or(self, |error| Error::undecodable("item", error))
+    }
+
     /// Sets the region of the ARN that a throttling reason contains.
     pub(crate) fn in_region(mut self, region: &str) -> Self {
         if let Error::CapacityExceeded(details) = &mut self {
@@ -270,7 +292,7 @@ impl Error {
                 Error::ConditionalCheckFailed { item } => {
                     o.string("message", &self.to_string());
                     if let Some(item) = item {
-                        o.value("Item", |out| output::item(item, out));
+                        o.value("Item", |out| output::checked_item(item, out));
                     }
                 }
                 Error::TransactionCanceled(reasons) => {
@@ -282,7 +304,7 @@ impl Error {
                         output::object(out, |o| {
                             o.string("Code", reason.code);
                             if let Some(item) = item {
-                                o.value("Item", |out| output::item(item, out));
+                                o.value("Item", |out| output::checked_item(item, out));
                             }
                             if let Some(message) = &reason.message {
                                 write_message(o, "Message", message);
@@ -317,7 +339,9 @@ impl From<CredentialError> for Error {
 impl From<api::Error> for Error {
     fn from(error: api::Error) -> Self {
         match error {
-            api::Error::ConditionFailed { item } => Error::ConditionalCheckFailed { item },
+            api::Error::ConditionFailed { item } => {
+                Error::ConditionalCheckFailed { item }.with_checked_items()
+            }
             api::Error::Conflict { .. } => Error::Named(
                 "TransactionConflictException",
                 "Transaction is ongoing for the item".into(),

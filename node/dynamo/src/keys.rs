@@ -188,14 +188,14 @@ fn result_type(action: &Action) -> Option<&'static str> {
     }
 }
 
-/// Returns the primary key of a row, or `None` if the row key is not an item's.
-pub fn key_of_row(schema: &TableSchema, row: &[u8]) -> Option<Item> {
-    let row = RowKey::parse(row).ok()?;
-    let hash = decode_tuple(row.partition_key).ok()?;
-    let range = decode_tuple(row.sort_key).ok()?;
+/// Returns the primary key of an item's row.
+pub fn key_of_row(schema: &TableSchema, row: &[u8]) -> Result<Item, kv_model::encoding::Error> {
+    let row = RowKey::parse(row)?;
+    let hash = decode_tuple(row.partition_key)?;
+    let range = decode_tuple(row.sort_key)?;
     let attributes = std::iter::once(&schema.hash).chain(&schema.range);
     let names = attributes.map(|attribute| attribute.name.clone());
-    Some(names.zip(hash.into_iter().chain(range)).collect())
+    Ok(names.zip(hash.into_iter().chain(range)).collect())
 }
 
 impl From<schema::Error> for Error {

@@ -2,6 +2,10 @@
 
 use std::io::Write as _;
 
+use kv_model::encoding::item::write_json;
+
+use crate::error::Error;
+
 /// A JSON object that is being written.
 #[derive(Debug)]
 pub struct Object<'o> {
@@ -104,6 +108,14 @@ fn integer(value: u64, out: &mut Vec<u8>) {
 }
 
 /// Appends the JSON of an encoded item.
-pub fn item(encoded: &[u8], out: &mut Vec<u8>) {
-    super::values::write_json(encoded, out);
+///
+/// # Errors
+/// Fails if the item cannot be decoded. `out` is then not valid JSON.
+pub fn item(encoded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    write_json(encoded, out).map_err(|error| Error::undecodable("item", error))
+}
+
+/// Appends the JSON of an error's item, which `Error::with_checked_items` has already decoded.
+pub fn checked_item(encoded: &[u8], out: &mut Vec<u8>) {
+    let _ = item(encoded, out);
 }

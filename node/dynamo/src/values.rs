@@ -1,6 +1,5 @@
 //! Parses the items and attribute values of requests.
 
-use kv_model::encoding::item;
 use kv_model::json::{self, Checked};
 use kv_model::value::{self, AttributeValue, Item};
 use serde_json::value::RawValue;
@@ -67,17 +66,6 @@ pub fn take<T>(read: Checked<T>, layer: Layer) -> Result<T, Error> {
         json::Error::Serialization(error) => Error::SerializationDetail(error.to_string()),
         json::Error::Validation(error) => Error::Validation(layer.message(&error)),
     })
-}
-
-/// Appends the JSON of an encoded item. Stored items should always decode. If one does not, the
-/// error is logged and an empty item is written.
-pub fn write_json(encoded: &[u8], out: &mut Vec<u8>) {
-    let start = out.len();
-    if let Err(error) = item::write_json(encoded, out) {
-        tracing::error!(%error, "failed to decode a stored item");
-        out.truncate(start);
-        out.extend_from_slice(b"{}");
-    }
 }
 
 /// The JSON depth of an item or key with 62 levels of nested values: two brackets per level, plus

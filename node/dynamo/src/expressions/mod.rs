@@ -303,7 +303,7 @@ impl Selection {
         let Some(selection) = selection else {
             return Ok(encoded);
         };
-        let whole = item::decode(&encoded).map_err(|error| Error::Internal(error.to_string()))?;
+        let whole = item::decode(&encoded).map_err(|error| Error::undecodable("item", error))?;
         Ok(item::encode(&selection.projection.apply(&whole)))
     }
 

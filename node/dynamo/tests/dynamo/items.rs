@@ -259,3 +259,44 @@ async fn legacy_parameters_ignore_expression_limits() {
     let deleted = server.call("DeleteItem", delete).await;
     assert_eq!(deleted["Attributes"], items[0]);
 }
+
+#[tokio::test]
+async fn an_undecodable_item_fails_the_request() {
+    let server = Server::start().await;
+    server.hash_table().await;
+    let key = json!({"a": {"S": "x"}});
+    let put = json!({"TableName": "hash", "Item": key});
+    server.call("PutItem", put.clone()).await;
+    server.database.damage(|_, record| record.push(0xff));
+    let failed = kv_api::Error::ConditionFailed {
+        item: Some("?".into()),
+    };
+    *server.database.write_error.lock() = Some(failed.clone());
+    let cancelled = kv_api::TransactError::Cancelled(vec![Some(failed)]);
+    *server.database.transaction_error.lock() = Some(cancelled);
+    for (operation, body) in [
+        ("GetItem", json!({"TableName": "hash", "Key": key})),
+        (
+            "BatchGetItem",
+            json!({"RequestItems": {"hash": {"Keys": [key]}}}),
+        ),
+        (
+            "TransactWriteItems",
+            json!({"TransactItems": [{"Put": put}]}),
+        ),
+        ("PutItem", put),
+    ] {
+        server.assert_undecodable(operation, body, "item").await;
+    }
+}
+
+#[tokio::test]
+async fn an_undecodable_last_key_does_not_end_a_scan() {
+    let server = Server::start().await;
+    server.hash_table().await;
+    let put = json!({"TableName": "hash", "Item": {"a": {"S": "x"}}});
+    server.call("PutItem", put).await;
+    server.database.damage(|key, _| key.push(0xff));
+    let scan = json!({"TableName": "hash", "Limit": 1});
+    server.assert_undecodable("Scan", scan, "key").await;
+}

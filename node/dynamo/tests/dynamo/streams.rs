@@ -8,10 +8,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kv_api::ChangeLogState;
-use kv_api::change_log::{ClosedVersion, Consumer, ConsumerKind, STREAM_VISIBLE_MS, log_position};
+use kv_api::change_log::{
+    ChangeRecord, ClosedVersion, Consumer, ConsumerKind, STREAM_VISIBLE_MS, log_position,
+};
 use kv_api::time::HlcTimestamp;
 use kv_model::encoding::item;
 use kv_model::value::AttributeValue;
+use prost::Message as _;
 use serde_json::{Value, json};
 use tokio::sync::Barrier;
 
@@ -354,5 +357,44 @@ async fn a_stream_is_disabling_until_all_of_its_shards_are_closed() {
             .call("DescribeStream", json!({"StreamArn": stream}))
             .await;
         assert_eq!(described["StreamDescription"]["StreamStatus"], status);
+    }
+}
+
+#[tokio::test]
+async fn an_undecodable_change_fails_the_request() {
+    let server = Server::start().await;
+    let stream = create_with_stream(&server).await;
+    set_partitions(&server, 1);
+    let shard = &shards(&server, &stream).await[0];
+    let read = json!({"ShardIterator": oldest(&server, &stream, shard).await});
+    let fails = |operation, body| server.assert_undecodable(operation, body, "stream record");
+    write(&server, [(5, CREATED_MS)].into_iter());
+    let intact = server.call("GetRecords", read.clone()).await;
+    let damages: [fn(&mut ChangeRecord); 4] = [
+        |change| change.row.clear(),
+        |change| change.old = Some("?".into()),
+        |change| change.new = Some("?".into()),
+        |change| change.new = change.new.take().map(|it| it.slice(..it.len() - 1)),
+    ];
+    for damage in damages {
+        write(&server, [(5, CREATED_MS)].into_iter());
+        server.database.damage(|_, value| {
+            let mut change = ChangeRecord::decode(&value[..]).expect("a change");
+            damage(&mut change);
+            *value = change.encode_to_vec();
+        });
+        fails("GetRecords", read.clone()).await;
+    }
+    server.database.damage(|_, value| value.push(0xff));
+    let number = &intact["Records"][0]["dynamodb"]["SequenceNumber"];
+    for (kind, member, value) in [
+        ("AT_TIMESTAMP", "Timestamp", json!(CREATED_MS / 1000 + 1)),
+        ("AT_SEQUENCE_NUMBER", "SequenceNumber", number.clone()),
+    ] {
+        let seek = json!({
+            "StreamArn": stream, "ShardId": shard["ShardId"], "ShardIteratorType": kind,
+            member: value,
+        });
+        fails("GetShardIterator", seek).await;
     }
 }

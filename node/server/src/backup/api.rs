@@ -21,6 +21,7 @@ use kv_core::meta::backup::{
 use kv_core::meta::wire::{CreateTable, MetaRejection, TableName};
 use prost::Message;
 
+use super::transfer::request_of;
 use super::{Service, export, import};
 use crate::router::{create_table_of, table_of};
 
@@ -172,9 +173,14 @@ fn transfer_of<R: Message + Default>(state: &MetaState, job: &Job) -> Option<Tra
         )),
         _ => None,
     };
+    // Failing the whole list would hide the account's other jobs, and prevent new ones.
+    let (request, failure) = match request_of(job) {
+        Ok(request) => (request, failure),
+        Err(error) => (R::default(), Some((error.code().into(), error.to_string()))),
+    };
     Some(Transfer {
         id: job.uid.clone(),
-        request: R::decode(&job.parameters[..]).ok()?,
+        request,
         status: failure.as_ref().map_or(status_of(job), |_| Status::Failed),
         table_name: table.name.clone(),
         table_uuid: table.uuid.clone(),
@@ -438,5 +444,22 @@ impl Backups for Service {
 
     fn imports(&self, account: &str) -> Vec<Transfer<ImportRequest>> {
         self.transfers(JobKind::Import, account)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_with_an_undecodable_request_is_listed_as_failed() {
+        let job = Job {
+            parameters: "?".into(),
+            tables: vec![JobTable::default()],
+            ..Job::default()
+        };
+        let export = transfer_of::<ExportRequest>(&MetaState::default(), &job).unwrap();
+        assert_eq!(export.status, Status::Failed);
+        assert!(export.failure.unwrap().1.contains("cannot be decoded"));
     }
 }

@@ -192,7 +192,7 @@ async fn upload(
     reporter: &mut Reporter<'_>,
 ) -> Result<()> {
     let progress = &mut reporter.progress;
-    let key = file_key(export, job, task, FileList::count(&progress.output));
+    let key = file_key(export, job, task, FileList::count(&progress.output)?);
     let (items, bytes) = (file.items, file.item_bytes);
     let content = file.finish().map_err(|e| failed("InternalError", e))?;
     let record = FileRecord {

@@ -29,15 +29,20 @@ pub struct FileList<'a> {
 }
 
 /// Returns the number of files, and the records that are not in a full page.
-fn parse(output: &[u8]) -> (u32, &[u8]) {
-    let parts = output.split_first_chunk();
-    parts.map_or((0, &[]), |(count, rest)| (u32::from_be_bytes(*count), rest))
+fn parse(mut output: &[u8]) -> Result<(u32, &[u8])> {
+    // The output is empty before the first file.
+    let count = output.try_get_u32().unwrap_or(0);
+    if output.len() != (count % PAGE_RECORDS) as usize * RECORD_BYTES {
+        let message = "the export's list of files cannot be decoded: start a new export";
+        return Err(failed("InternalError", message));
+    }
+    Ok((count, output))
 }
 
 impl FileList<'_> {
     /// Returns the number of files in a task's output.
-    pub fn count(output: &[u8]) -> u32 {
-        parse(output).0
+    pub fn count(output: &[u8]) -> Result<u32> {
+        Ok(parse(output)?.0)
     }
 
     fn page_key(&self, page: u32) -> String {
@@ -46,7 +51,7 @@ impl FileList<'_> {
 
     /// Returns the output with one more file.
     pub async fn push(&self, output: &[u8], file: FileRecord) -> Result<Bytes> {
-        let (count, records) = parse(output);
+        let (count, records) = parse(output)?;
         let mut records = records.to_vec();
         records.put_slice(&file.md5);
         records.put_u32(file.items);
@@ -65,7 +70,7 @@ impl FileList<'_> {
 
     /// Returns all files of an output, in order.
     pub async fn read(&self, output: &[u8]) -> Result<Vec<FileRecord>> {
-        let (count, last) = parse(output);
+        let (count, last) = parse(output)?;
         let mut records = Vec::new();
         for key in (0..count / PAGE_RECORDS).map(|page| self.page_key(page)) {
             match self.bucket.get(&key, PAGE_BYTES).await {
@@ -104,12 +109,19 @@ mod tests {
         };
         let (mut output, mut files) = (Bytes::new(), Vec::new());
         for items in 0..2 * PAGE_RECORDS + 3 {
-            assert_eq!(FileList::count(&output), items);
+            assert_eq!(FileList::count(&output), Ok(items));
             let md5 = [items as u8; 16];
             files.push(FileRecord { md5, items });
             output = list.push(&output, FileRecord { md5, items }).await.unwrap();
             assert!(output.len() < PAGE_BYTES);
         }
         assert_eq!(list.read(&output).await.unwrap(), files);
+    }
+
+    #[test]
+    fn an_undecodable_output_fails_the_export() {
+        for output in [&[0][..], &[0, 0, 0, 1], &[0, 0, 0, 0, 9]] {
+            assert!(parse(output).is_err(), "{output:?}");
+        }
     }
 }

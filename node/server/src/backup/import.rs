@@ -25,7 +25,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::Service;
 use super::locations::Place;
-use super::transfer::{account_of, bucket_error, failed, request_of};
+use super::transfer::{account_of, bucket_error, failed, request_of, undecodable};
 use crate::router::table_of;
 
 /// The maximum number of objects, as in DynamoDB.
@@ -101,7 +101,7 @@ async fn list(
 /// Divides the objects into ranges of about equal size. The start of a task is the digest of its
 /// objects, followed by the name of the first.
 pub(super) async fn plan(service: &Service, job: &Job) -> Result<Vec<Task>> {
-    let request: ImportRequest = request_of(job)?;
+    let request = import_of(job)?;
     let (bucket, objects) = list(service, job, &request, |_| true).await?;
     if objects.is_empty() {
         let url = bucket.url_of(&request.place.prefix);
@@ -136,6 +136,13 @@ pub(super) async fn plan(service: &Service, job: &Job) -> Result<Vec<Task>> {
         ..Task::default()
     });
     Ok(tasks.collect())
+}
+
+/// Decodes the request of an import. Its getter would read an unknown compression as none.
+fn import_of(job: &Job) -> Result<ImportRequest> {
+    let request: ImportRequest = request_of(job)?;
+    ImportCompression::try_from(request.compression).map_err(|error| undecodable(job, error))?;
+    Ok(request)
 }
 
 /// Identifies the objects of a task. The task lists them again whenever it starts, and must notice
@@ -176,7 +183,7 @@ fn parse_cursor(task: &Task) -> (u64, &[u8]) {
 }
 
 pub(super) async fn run(service: &Service, job: &Job, task: Task) -> Result<()> {
-    let request: ImportRequest = request_of(job)?;
+    let request = import_of(job)?;
     let target = job.tables[task.table as usize].target;
     let table = service.view().state.tables.get(&target).map(table_of);
     let table = table.ok_or(Error::Changed("the new table was deleted"))?;
@@ -485,5 +492,18 @@ mod tests {
         let planned = digest(&[object("a", "1"), object("b", "1")]);
         assert_ne!(planned, digest(&[object("a", "1")]));
         assert_ne!(planned, digest(&[object("a", "1"), object("b", "2")]));
+    }
+
+    #[test]
+    fn an_undecodable_compression_fails_the_job() {
+        let request = ImportRequest {
+            compression: 99,
+            ..Default::default()
+        };
+        let job = Job {
+            parameters: prost::Message::encode_to_vec(&request).into(),
+            ..Job::default()
+        };
+        assert!(import_of(&job).unwrap_err().is_permanent());
     }
 }

@@ -25,7 +25,14 @@ pub fn bucket_error(error: kv_bucket::Error) -> Error {
 
 /// Decodes the request that is stored with a job.
 pub fn request_of<R: prost::Message + Default>(job: &Job) -> Result<R> {
-    R::decode(&job.parameters[..]).map_err(|error| failed("InternalError", error))
+    R::decode(&job.parameters[..]).map_err(|error| undecodable(job, error))
+}
+
+/// Returns the error for a job whose stored request cannot be decoded.
+pub fn undecodable(job: &Job, error: impl std::fmt::Display) -> Error {
+    let id = &job.uid;
+    let message = format!("the request of job {id} cannot be decoded ({error}): start a new job");
+    failed("InternalError", message)
 }
 
 /// Returns the account that has started an export or an import.

@@ -7,24 +7,39 @@ use kv_api::tables::StreamView;
 use kv_api::time::HlcTimestamp;
 use kv_model::encoding::item;
 use kv_model::encoding::record::Record;
+use kv_model::value::item_size;
+use prost::Message as _;
 use sha2::{Digest, Sha256};
 
 use super::{Found, Tag, sequence};
 use crate::describe::view;
+use crate::error::Error;
 use crate::{keys, output};
 
 /// The `cause` of a deletion by TTL.
 const EXPIRED: u32 = 1;
 
+fn undecodable(error: impl std::fmt::Display) -> Error {
+    Error::undecodable("stream record", error)
+}
+
+/// Decodes a row of a change log.
+pub fn decode(value: Bytes) -> Result<ChangeRecord, Error> {
+    ChangeRecord::decode(value).map_err(undecodable)
+}
+
 /// Returns the item in a stored record, or `None` if the record is absent or a tombstone.
-fn item_in(record: Option<&Bytes>) -> Option<&[u8]> {
-    let parsed = Record::parse(record?).ok()?;
-    (!parsed.tombstone).then_some(parsed.payload)
+fn item_in(record: Option<&Bytes>) -> Result<Option<&[u8]>, Error> {
+    let Some(record) = record else {
+        return Ok(None);
+    };
+    let parsed = Record::parse(record).map_err(undecodable)?;
+    Ok((!parsed.tombstone).then_some(parsed.payload))
 }
 
 /// Returns whether a change is visible to clients. Changes that leave the item as it was are not.
-pub fn is_visible(change: &ChangeRecord) -> bool {
-    item_in(change.old.as_ref()) != item_in(change.new.as_ref())
+pub fn is_visible(change: &ChangeRecord) -> Result<bool, Error> {
+    Ok(item_in(change.old.as_ref())? != item_in(change.new.as_ref())?)
 }
 
 /// Returns a record's `eventID`, which has 32 hex digits. It is the same on every read, and differs
@@ -45,8 +60,8 @@ pub fn write(
     found: &Found,
     region: &str,
     out: &mut Vec<u8>,
-) {
-    let (old, new) = (item_in(change.old.as_ref()), item_in(change.new.as_ref()));
+) -> Result<(), Error> {
+    let (old, new) = (item_in(change.old.as_ref())?, item_in(change.new.as_ref())?);
     let name = match (old, new) {
         (None, _) => "INSERT",
         (Some(_), Some(_)) => "MODIFY",
@@ -56,11 +71,10 @@ pub fn write(
     let with_new = matches!(shown, StreamView::NewImage | StreamView::NewAndOldImages);
     let with_old = matches!(shown, StreamView::OldImage | StreamView::NewAndOldImages);
     let (new, old) = (new.filter(|_| with_new), old.filter(|_| with_old));
-    let size =
-        |item: Option<&[u8]>| item.and_then(|item| item::size(item).ok()).unwrap_or(0) as u64;
-    let mut key = Vec::new();
-    let attributes = keys::key_of_row(&found.table.schema, &change.row);
-    kv_model::json::write_item(&attributes.unwrap_or_default(), &mut key);
+    let key = keys::key_of_row(&found.table.schema, &change.row).map_err(undecodable)?;
+    let size = |image: Option<&[u8]>| image.map_or(Ok(0), item::size).map_err(undecodable);
+    let bytes = size(new)? + size(old)? + item_size(&key);
+    let (mut wrote_new, mut wrote_old) = (Ok(()), Ok(()));
     let id = event_id(found.stream.id, group, at, change.timestamp);
     output::object(out, |o| {
         o.string("eventID", &id);
@@ -71,15 +85,15 @@ pub fn write(
         o.object("dynamodb", |o| {
             let seconds = HlcTimestamp(change.timestamp).wall_ms() / 1000;
             o.number("ApproximateCreationDateTime", seconds);
-            o.value("Keys", |out| out.extend_from_slice(&key));
+            o.value("Keys", |out| kv_model::json::write_item(&key, out));
             if let Some(new) = new {
-                o.value("NewImage", |out| output::item(new, out));
+                o.value("NewImage", |out| wrote_new = output::item(new, out));
             }
             if let Some(old) = old {
-                o.value("OldImage", |out| output::item(old, out));
+                o.value("OldImage", |out| wrote_old = output::item(old, out));
             }
             o.string("SequenceNumber", &sequence(at, Tag::of(change)));
-            o.number("SizeBytes", size(new) + size(old) + key_size(change, found));
+            o.number("SizeBytes", bytes as u64);
             o.string("StreamViewType", view(shown));
         });
         if change.cause == EXPIRED {
@@ -89,15 +103,5 @@ pub fn write(
             });
         }
     });
-}
-
-/// Returns the size of the key attributes by DynamoDB's rules, in bytes.
-fn key_size(change: &ChangeRecord, found: &Found) -> u64 {
-    let image = item_in(change.new.as_ref()).or(item_in(change.old.as_ref()));
-    let names = keys::names(&found.table.schema);
-    let sizes = names.into_iter().filter_map(|name| {
-        let value = item::get(image?, name).ok()??;
-        Some((name.len() + value.size_bytes()) as u64)
-    });
-    sizes.sum()
+    wrote_new.and(wrote_old)
 }

@@ -163,6 +163,14 @@ impl Server {
         );
     }
 
+    /// Expects the error for a stored `object` that cannot be decoded.
+    pub async fn assert_undecodable(&self, operation: &str, body: Value, object: &str) {
+        let (name, message) = self.call_err(operation, body).await;
+        assert_eq!(name, "InternalServerError", "{operation}: {message}");
+        let start = format!("A stored {object} cannot be decoded");
+        assert!(message.starts_with(&start), "{operation}: {message}");
+    }
+
     /// Creates the table `hash`, with the string key `a`.
     pub async fn hash_table(&self) {
         self.call("CreateTable", create("hash", &[("a", "S")]))
