@@ -260,8 +260,10 @@ impl DataDir {
     /// Returns the identity of a directory if it is intact, and the reason if it is retired. It
     /// takes no lock and changes nothing.
     pub fn inspect(path: &Path) -> (Option<Identity>, Option<String>) {
-        let why = fs::read(path.join(RETIRED)).ok();
-        let why = why.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
+        let why = match super::read_if_exists(&path.join(RETIRED)) {
+            Ok(why) => why.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned()),
+            Err(error) => Some(error.to_string()),
+        };
         (read_identity(path).ok().flatten(), why)
     }
 
@@ -473,6 +475,14 @@ mod tests {
         assert!(matches!(error, OpenError::ReadOnly(_)), "{error}");
         let error = error_of(io::ErrorKind::PermissionDenied);
         assert!(matches!(error, OpenError::Permission(_)), "{error}");
+    }
+
+    #[test]
+    fn unreadable_retirement_still_counts() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(DataDir::inspect(dir.path()).1, None);
+        fs::create_dir(dir.path().join(RETIRED)).unwrap();
+        assert!(DataDir::inspect(dir.path()).1.is_some());
     }
 
     #[test]

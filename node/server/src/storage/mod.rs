@@ -39,6 +39,15 @@ pub(crate) fn io_error(action: &str, path: &Path, error: &io::Error) -> Error {
     }
 }
 
+/// Reads a file. Returns `None` only if it does not exist.
+fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Error> {
+    match std::fs::read(path) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io_error("reading", path, &error)),
+    }
+}
+
 /// Makes a directory's entries durable.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()

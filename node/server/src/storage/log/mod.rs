@@ -11,8 +11,8 @@
 //! - `reopen`: bounds the memory that raft-engine keeps for removed logs.
 //! - `scan`: recovery before raft-engine opens the files, after which every batch must be valid.
 //!
-//! [`kv_disk_format::log`] parses and verifies log files. It also holds the sync watermark, which records
-//! how much of the log is durable.
+//! [`kv_disk_format::log`] parses and verifies log files. It also holds the sync watermark, which
+//! records how much of the log is durable.
 //!
 //! Invariants:
 //! - The data of a synced append is present at the next open, or the open fails with
@@ -94,8 +94,8 @@ struct OpenLog {
     spans: Mutex<Spans>,
     /// Unsynced appends hold this lock shared. A purge holds it exclusively, which makes all
     /// concurrent appends sync: records that supersede those in an old file must be durable before
-    /// that file is deleted.
-    unsynced: RwLock<()>,
+    /// that file is deleted. Appends that replace entries also hold it shared, and wait for it.
+    purging: RwLock<()>,
     purge_failed: AtomicBool,
     dir: PathBuf,
 }
@@ -106,9 +106,7 @@ impl OpenLog {
         fs::create_dir_all(&dir)
             .and_then(|()| sync_dir(parent))
             .map_err(|error| io_error("creating", &dir, &error))?;
-        let (_, synced) = synced::read(&dir)
-            .map_err(|error| io_error("reading the sync watermark in", &dir, &error))?;
-        let repairs = scan::inspect(&dir, &synced)?;
+        let repairs = scan::inspect(&dir, &scan::watermarks(&dir)?)?;
         scan::apply(&repairs)?;
         let watermark_file = WatermarkFile::open(&dir)
             .map_err(|error| io_error("opening the sync watermark in", &dir, &error))?;
@@ -125,7 +123,7 @@ impl OpenLog {
             engine,
             synced,
             spans: Mutex::default(),
-            unsynced: RwLock::default(),
+            purging: RwLock::default(),
             purge_failed: AtomicBool::new(false),
             dir,
         };
@@ -257,7 +255,7 @@ impl OpenLog {
             .map_err(|error| io_error("listing", &self.dir, &error))?;
         let mut groups = BTreeSet::new();
         for (seq, path) in files {
-            let bytes = fs::read(&path).map_err(|error| io_error("reading", &path, &error))?;
+            let bytes = scan::read_verified(&path, seq, self.synced.get().append)?;
             groups.extend(verify::removed(&bytes, seq));
         }
         let spans = self.spans.lock();
@@ -277,13 +275,21 @@ impl OpenLog {
         if writes.is_empty() && !sync {
             return Ok(());
         }
-        let unsynced = if sync { None } else { self.unsynced.try_read() };
-        let sync = unsynced.is_none();
         let undo = self.spans.lock().advance(writes)?;
+        let before = undo.before();
+        let no_purge = if writes.iter().zip(&before).any(replaces_entries) {
+            // raft-engine 0.4.2 panics if entries are replaced while a purge copies them.
+            Some(self.purging.read())
+        } else if sync {
+            None
+        } else {
+            self.purging.try_read()
+        };
+        let sync = sync || no_purge.is_none();
         // Write a batch even if there is only a sync to do. In raft-engine 0.4.2, `Engine::sync`
         // writes an empty batch, and empty batches are not synced.
         let written = self
-            .batch(writes, &undo.before())
+            .batch(writes, &before)
             .and_then(|mut batch| self.engine.write(&mut batch, sync).map_err(engine_error));
         match written {
             Ok(_) => Ok(()),
@@ -312,7 +318,7 @@ impl OpenLog {
     }
 
     fn purge(&self) -> Result<Vec<ReplicaId>> {
-        let _exclusive = self.unsynced.write();
+        let _exclusive = self.purging.write();
         let removals = if self.purge_failed.load(Ordering::Relaxed) {
             self.removals()?
         } else {
@@ -353,6 +359,13 @@ fn engine_config(dir: &Path, config: &LogConfig) -> Result<Config> {
         enable_log_recycle: false,
         ..Config::default()
     })
+}
+
+/// Whether a write reuses indexes of a log that had the span `before`.
+fn replaces_entries((write, before): (&LogWrite, &Option<Span>)) -> bool {
+    let last = before.map_or(0, |span| span.last);
+    write.reset.is_some_and(|(index, _)| index < last)
+        || write.entries.first().is_some_and(|it| it.index <= last)
 }
 
 /// Drops all entries of a log that ends at `last`, and writes an empty entry at its new base.

@@ -26,9 +26,9 @@ use std::path::{Path, PathBuf};
 
 use kv_core::store::{Error, Result};
 
-use super::synced::{FilePosition, Queue, WatermarkFile, Watermarks};
+use super::synced::{self, FilePosition, Queue, WatermarkFile, Watermarks};
 use super::verify::{FileStatus, verify_file};
-use crate::storage::{io_error, sync_dir};
+use crate::storage::{io_error, read_if_exists, sync_dir};
 
 /// A repair to make before raft-engine opens the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +37,31 @@ pub enum Repair {
     Truncate(PathBuf, u64),
     /// Remove a file that was still being created and has no header.
     Remove(PathBuf),
+}
+
+/// Reads the sync watermarks. Their file is missing or all zeros until the first sync.
+pub fn watermarks(dir: &Path) -> Result<Watermarks> {
+    let path = dir.join("synced");
+    let bytes = read_if_exists(&path)?.unwrap_or_default();
+    let (generation, watermarks) = synced::newest(&bytes);
+    if generation == 0 && bytes.iter().any(|byte| *byte != 0) {
+        return Err(corrupt(&path, "neither of its slots is valid".into()));
+    }
+    Ok(watermarks)
+}
+
+/// Reads a file of an open log, and verifies its records below the watermark `synced`.
+pub fn read_verified(path: &Path, seq: u64, synced: FilePosition) -> Result<Vec<u8>> {
+    let bytes = fs::read(path).map_err(|error| io_error("reading", path, &error))?;
+    let offset = match verify_file(&bytes, seq) {
+        FileStatus::Valid => return Ok(bytes),
+        FileStatus::NoHeader => 0,
+        FileStatus::InvalidBatch { at, .. } => at,
+    };
+    if (FilePosition { seq, offset }) < synced {
+        return Err(corrupt(path, format!("it is damaged at {offset}")));
+    }
+    Ok(bytes)
 }
 
 /// Verifies the files of both queues and returns the repairs that they need. Modifies nothing.

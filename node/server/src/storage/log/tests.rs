@@ -556,3 +556,52 @@ fn recovery_reads_a_shared_batch_once() {
     assert!(logs.len() == 50 && logs.iter().all(|log| log.entries.len() == 10));
     assert!(read < 3 * log.bytes(), "{read} of {} bytes", log.bytes());
 }
+
+#[test]
+fn entries_can_be_replaced_while_a_purge_copies_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = EngineLog::open(dir.path(), &SMALL).unwrap();
+    let entries = |term, bytes| LogWrite {
+        entries: (1..=30).map(|index| entry(index, term, bytes)).collect(),
+        ..write(1)
+    };
+    // raft-engine copies entries of this size one by one.
+    log.append(&[entries(1, 300_000)], true).unwrap();
+    advance(&log, 1..=600);
+    let is_copying = || files(dir.path(), Queue::Rewrite).unwrap().len() > 1;
+    std::thread::scope(|scope| {
+        let purge = scope.spawn(|| log.purge().unwrap());
+        while !is_copying() && !purge.is_finished() {
+            std::thread::yield_now();
+        }
+        log.append(&[entries(2, 10)], true).unwrap();
+    });
+    assert!(is_copying());
+    drop(log);
+    let logs = EngineLog::open(dir.path(), &SMALL).unwrap().recover();
+    assert_eq!(logs.unwrap()[0].entries, entries(2, 10).entries);
+}
+
+#[test]
+fn undecodable_watermark_is_corruption() {
+    let dir = tempfile::tempdir().unwrap();
+    append_three(dir.path());
+    let path = dir.path().join("synced");
+    // A crash during the first start leaves zeros.
+    fs::write(&path, [0; 1024]).unwrap();
+    assert_eq!(reopen(dir.path()).unwrap(), 3);
+    fs::write(&path, [7; 1024]).unwrap();
+    assert!(matches!(reopen(dir.path()), Err(Error::Corrupt { .. })));
+}
+
+#[test]
+fn undecodable_batch_does_not_hide_later_removals() {
+    let dir = tempfile::tempdir().unwrap();
+    let ends = append_three(dir.path());
+    let log = EngineLog::open(dir.path(), &SMALL).unwrap();
+    create_and_remove(&log, 10..=10);
+    let removals = || log.current().unwrap().removals();
+    assert_eq!(removals().unwrap().len(), 1);
+    flip(&last_file(dir.path()), ends[0] - 1);
+    assert!(matches!(removals(), Err(Error::Corrupt { .. })));
+}

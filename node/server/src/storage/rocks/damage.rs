@@ -7,9 +7,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use kv_core::store::{ColumnFamily, Error};
+use kv_core::store::{ColumnFamily, Error, Result};
 
 use super::{Db, family, jobs};
+use crate::storage::read_if_exists;
 
 const FILE: &str = "DAMAGED";
 
@@ -23,21 +24,20 @@ pub(super) struct Damage {
 
 impl Damage {
     /// Reads the file in the engine's directory.
-    pub fn load(dir: &Path) -> Damage {
+    pub fn load(dir: &Path) -> Result<Damage> {
         let path = dir.join(FILE);
-        let text = std::fs::read(&path).ok();
-        let text = text.map(|bytes| {
+        let text = read_if_exists(&path)?.map(|bytes| {
             if bytes.is_empty() {
                 "corrupt data in engine".to_owned()
             } else {
                 String::from_utf8_lossy(&bytes).into_owned()
             }
         });
-        Damage {
+        Ok(Damage {
             path,
             was_known: text.is_some(),
             detail: text.map_or_else(OnceLock::new, OnceLock::from),
-        }
+        })
     }
 
     pub fn detail(&self) -> Option<String> {

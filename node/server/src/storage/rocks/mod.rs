@@ -102,6 +102,25 @@ fn jobs(db: &Db) -> &rocksdb::ColumnFamily {
         .expect("RocksDB always has the default column family")
 }
 
+/// Reads the install records, each with the ID of its stage.
+fn unfinished_jobs(db: &Db) -> Result<Vec<(u64, Job)>> {
+    let mut unfinished = Vec::new();
+    for found in db.iterator_cf(jobs(db), IteratorMode::Start) {
+        let (key, record) = found.map_err(|error| store_error("read installs", error))?;
+        let corrupt = || Error::Corrupt {
+            place: "install record".into(),
+            detail: format!("{key:02x?}"),
+        };
+        let stage = key
+            .first_chunk()
+            .map(|id| u64::from_be_bytes(*id))
+            .ok_or_else(corrupt)?;
+        let job = Job::decode(&record).map_err(|_| corrupt())?;
+        unfinished.push((stage, job));
+    }
+    Ok(unfinished)
+}
+
 fn families(options: &Options) -> Vec<rocksdb::ColumnFamilyDescriptor> {
     let names = ColumnFamily::ALL.map(family_name).into_iter().chain([JOBS]);
     let families = names.map(|name| {
@@ -170,7 +189,7 @@ impl RocksStore {
         let mut options = options::database(config, &cache).map_err(open_error)?;
         let pace = Pace::default();
         options.set_compaction_filter_factory(pace.clone());
-        let mut damage = Damage::load(&dir);
+        let mut damage = Damage::load(&dir)?;
         let mut open = |is_strict: bool, is_damaged: bool| {
             options.set_disable_auto_compactions(is_damaged);
             options.set_paranoid_checks(is_strict);
@@ -213,17 +232,7 @@ impl RocksStore {
     }
 
     fn finish_jobs(&self) -> Result<()> {
-        for found in self.db.iterator_cf(jobs(&self.db), IteratorMode::Start) {
-            let (key, record) = found.map_err(|error| store_error("read installs", error))?;
-            let corrupt = || Error::Corrupt {
-                place: "install record".into(),
-                detail: format!("{key:02x?}"),
-            };
-            let stage = key
-                .first_chunk()
-                .map(|id| u64::from_be_bytes(*id))
-                .ok_or_else(corrupt)?;
-            let job = Job::decode(&record).map_err(|_| corrupt())?;
+        for (stage, job) in unfinished_jobs(&self.db)? {
             tracing::info!(stage, "finishing an install that a crash interrupted");
             self.run(stage, &job)?;
         }

@@ -4,12 +4,11 @@ use std::path::Path;
 
 use bytes::Bytes;
 use kv_core::store::{ColumnFamily, Error, KeyRange, Reader, Result, Visitor};
-use kv_disk_format::job::Job;
-use rocksdb::IteratorMode;
 
 use super::progress::ReadProgress;
 use super::{
-    Db, RocksConfig, families, family, is_bad_table_file, jobs, options, read, store_error,
+    Db, RocksConfig, families, family, is_bad_table_file, options, read, store_error,
+    unfinished_jobs,
 };
 
 /// A running node may delete a file while the engine is being opened.
@@ -27,7 +26,8 @@ impl ReadOnlyEngine {
     /// Opens the engine in `dir`. The rows of a damaged or lost file fail when they are read.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if the manifest is damaged or lost.
+    /// [`Error::Corrupt`] if the manifest or an install record is damaged or lost. Without that
+    /// record, any range may hold a partial snapshot.
     pub fn open(dir: &Path) -> Result<ReadOnlyEngine> {
         let config = RocksConfig::default();
         let error = |error| store_error("open", error);
@@ -59,10 +59,9 @@ impl ReadOnlyEngine {
                 },
                 error => error,
             })?;
-        let records = db.iterator_cf(jobs(&db), IteratorMode::Start);
-        let installs = records.map_while(|record| Job::decode(&record.ok()?.1).ok());
+        let installs = unfinished_jobs(&db)?.into_iter();
         Ok(ReadOnlyEngine {
-            unfinished: installs.flat_map(|job| job.clear).collect(),
+            unfinished: installs.flat_map(|(_, job)| job.clear).collect(),
             progress: ReadProgress::default(),
             db,
         })

@@ -553,3 +553,28 @@ fn cached_reader_does_not_skip_many_deleted_rows() {
     assert!(matches!(scanned, Err(Error::NotCached)));
     store.scan(&all, false, &mut |_, _| true).unwrap();
 }
+
+#[test]
+fn undecodable_install_record_is_corruption() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let mut batch = WriteBatch::default();
+    batch.put_cf(jobs(&store.db), 1_u64.to_be_bytes(), [0xff]);
+    store.write_batch(batch).unwrap();
+    store.flush().unwrap();
+    drop(store);
+    let engine = dir.path().join("engine");
+    let read_only = ReadOnlyEngine::open(&engine);
+    assert!(matches!(read_only, Err(Error::Corrupt { .. })));
+    let writable = RocksStore::open(engine, dir.path().join("staging"), &SMALL);
+    assert!(matches!(writable, Err(Error::Corrupt { .. })));
+}
+
+#[test]
+fn unreadable_damage_file_fails_the_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = dir.path().join("engine");
+    fs::create_dir_all(engine.join("DAMAGED")).unwrap();
+    let opened = RocksStore::open(engine, dir.path().join("staging"), &SMALL);
+    assert!(matches!(opened, Err(Error::Failed(_))));
+}
