@@ -27,9 +27,8 @@ pub struct ChangeRecord {
     /// within the table.
     #[prost(uint32, tag = "4")]
     pub origin: u32,
-    /// The cause of the change: 0 for a client, 1 for TTL expiry, 2 for another region.
-    #[prost(uint32, tag = "5")]
-    pub cause: u32,
+    #[prost(enumeration = "Cause", tag = "5")]
+    pub cause: i32,
     #[prost(bytes = "bytes", tag = "6")]
     pub row: Bytes,
     #[prost(bytes = "bytes", optional, tag = "7")]
@@ -59,6 +58,19 @@ impl ChangeRecord {
             committed => committed,
         }
     }
+}
+
+/// What has caused a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum Cause {
+    Client = 0,
+    /// The item's TTL has passed.
+    Expiry = 1,
+    /// Another region has sent the version.
+    Replication = 2,
+    /// A tombstone of a global table is removed. This never appears in the change log.
+    Purge = 3,
 }
 
 /// The kind of a consumer.

@@ -14,6 +14,11 @@ impl HlcTimestamp {
         self.0 >> 16
     }
 
+    /// Returns the timestamp that is `ms` milliseconds later.
+    pub fn plus_ms(self, ms: u64) -> HlcTimestamp {
+        HlcTimestamp(self.0.saturating_add(ms.saturating_mul(1 << 16)))
+    }
+
     /// Returns the smallest timestamp that is greater than `self` and not behind the wall clock.
     pub fn successor(self, wall_ms: u64) -> HlcTimestamp {
         HlcTimestamp((self.0 + 1).max(wall_ms << 16))

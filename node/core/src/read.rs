@@ -15,11 +15,12 @@ use kv_model::value::AttributeValue;
 
 use crate::api::vectors::{self, Nearest};
 use crate::api::{
-    self, FETCH_UNIT_BYTES, Get, GetResponse, Page, PageResponse, Row, RowSource, Rows,
-    RowsResponse, TtlFilter,
+    self, FETCH_UNIT_BYTES, Get, GetResponse, Operation, Page, PageResponse, Response, Row,
+    RowSource, Rows, RowsResponse, TtlFilter,
 };
 use crate::meta::scrub::{Checksum, ScrubCursor};
 use crate::mutants::{Mutant, active};
+use crate::partition::{ReadResult, StoredEntry};
 use crate::store::{self, ColumnFamily, KeyRange, Reader};
 
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
@@ -39,6 +40,46 @@ pub enum Error {
     /// The replica's storage failed, permanently or temporarily.
     #[error(transparent)]
     Store(#[from] store::Error),
+}
+
+/// Executes a read for a reactor. If `raw` is set, a `Get` returns the stored record.
+///
+/// # Errors
+/// Fails if the store fails or a row is corrupt.
+pub fn execute(
+    reader: &dyn Reader,
+    operation: &Operation,
+    raw: bool,
+) -> Result<ReadResult, store::Error> {
+    Ok(match operation {
+        Operation::Get(get) if raw => {
+            let stored = reader.get(ColumnFamily::Data, &get.row)?;
+            let parsed = stored.as_deref().map(Record::parse).transpose();
+            parsed.map_err(|error| corrupt(&get.row, &error))?;
+            ReadResult::Record(stored)
+        }
+        Operation::Get(request) => ReadResult::Response(Response::Get(get(reader, request)?)),
+        Operation::Page(request) => match page(reader, request) {
+            Ok(paged) => ReadResult::Response(Response::Page(paged)),
+            Err(Error::Request(error)) => ReadResult::Invalid(error.to_string()),
+            Err(Error::Store(error)) => return Err(error),
+        },
+        Operation::Entries(entries) => {
+            let found = entries.entries.iter().map(|entry| {
+                let stored = reader.get(ColumnFamily::Data, &entry.row)?;
+                let summary = stored.as_deref().map(StoredEntry::of).transpose();
+                summary.map_err(|error| corrupt(&entry.row, &error))
+            });
+            ReadResult::Records(found.collect::<Result<_, _>>()?)
+        }
+        Operation::Rows(request) => ReadResult::Response(Response::Rows(rows(reader, request)?)),
+        Operation::Write(_)
+        | Operation::Prepare(_)
+        | Operation::Finish(_)
+        | Operation::Archive(_) => {
+            ReadResult::Failed("the operation is a write, not a read".into())
+        }
+    })
 }
 
 /// Reads one item.
@@ -678,5 +719,21 @@ mod tests {
             corrupt,
             Err(Error::Store(store::Error::Corrupt { .. }))
         ));
+        // A write must not take the row for absent either.
+        let row = Bytes::from(row(ITEM_INDEX, "a"));
+        let entries = vec![api::Entry {
+            row: row.clone(),
+            ..Default::default()
+        }];
+        for operation in [
+            Operation::Get(Get {
+                row,
+                ..Default::default()
+            }),
+            Operation::Entries(api::Entries { table: 1, entries }),
+        ] {
+            let read = execute(&rows, &operation, true);
+            assert!(matches!(read, Err(store::Error::Corrupt { .. })));
+        }
     }
 }

@@ -17,7 +17,7 @@ use crate::leaderless::{journaled_writes, stored_ranges};
 use crate::meta::MetaState;
 use crate::meta_replica::Metadata;
 use crate::partition::command::{Command, CommandKind, ReplicaState};
-use crate::partition::{Effects, Partition};
+use crate::partition::{Effects, Partition, PartitionState};
 use crate::replica::recover::{
     Error, dedup_table_of, intents_of, kept_ranges, read_metadata, read_states, rows,
 };
@@ -311,17 +311,20 @@ impl Replayed<'_> {
                     &mut fx.batch,
                     Now::default(),
                     &mut Vec::new(),
-                );
+                )?;
             }
             let replica = SurvivingReplica::of(&metadata.replica, has_log);
             self.metadata = Some((replica, metadata.state)).filter(|it| it.1.is_loaded());
             return Ok(Vec::new());
         }
         let kept = rows(&self.rows, &kept_ranges(&state))?;
-        let mut partition = Partition::new(state);
-        (partition.requests, partition.intents) = (dedup_table_of(&kept), intents_of(&kept));
+        let mut partition = Partition::new(PartitionState::new(
+            state,
+            dedup_table_of(&kept),
+            intents_of(&kept),
+        ));
         if let Some(group) = &mut group {
-            partition.apply(group, &entries, &mut fx);
+            partition.apply(group, &entries, &mut fx)?;
         }
         self.rows.write(fx.batch);
         let state = &partition.state;

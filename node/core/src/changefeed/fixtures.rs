@@ -90,7 +90,8 @@ pub(super) fn leader(consumers: Vec<Consumer>) -> Reactor {
         .expect("the replica exists");
     let partition = replica.partition_mut().expect("the replica is a partition");
     assert!(partition.is_serving());
-    (partition.state.consumers, partition.state.logged_bytes) = (consumers, 100);
+    let state = partition.state.replica_mut();
+    (state.consumers, state.logged_bytes) = (consumers, 100);
     reactor
 }
 

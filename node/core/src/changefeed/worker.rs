@@ -405,7 +405,12 @@ mod tests {
 
     fn set_logged_bytes(reactor: &mut Reactor, bytes: u64) {
         let replica = reactor.cx.replicas.get_mut(&GROUP).unwrap();
-        replica.partition_mut().unwrap().state.logged_bytes = bytes;
+        replica
+            .partition_mut()
+            .unwrap()
+            .state
+            .replica_mut()
+            .logged_bytes = bytes;
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The event counters of a reactor.
 
+use crate::partition::Counters;
+
 /// A reactor's event counters. They feed the metrics, and let the simulator prove that a run
 /// exercised a code path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -90,4 +92,22 @@ pub struct Counts {
     pub scrubbed_bytes: u64,
     /// The time that the reactor was busy in the last second, in µs.
     pub busy_us: u64,
+}
+
+impl Counts {
+    /// Adds the counters of a partition.
+    pub(crate) fn add(&mut self, counters: Counters) {
+        let Counters {
+            not_applied,
+            duplicates,
+            clock_skew_rejections,
+            dedup_table_full,
+            chained_writes,
+        } = counters;
+        self.not_applied += not_applied;
+        self.duplicate_requests += duplicates;
+        self.clock_skew_rejections += clock_skew_rejections;
+        self.dedup_table_full += dedup_table_full;
+        self.chained_writes += chained_writes;
+    }
 }

@@ -351,7 +351,7 @@ impl Context {
         delegate.set_needs_reactor(guarded);
         // A reader that does not know yet that the table was deleted must not find it empty,
         // because another table of the same name may exist.
-        delegate.set_range(if partition.is_emptied() {
+        delegate.set_range(if partition.state.is_emptied() {
             0
         } else {
             partition.state.range_version

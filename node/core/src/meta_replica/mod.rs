@@ -18,8 +18,7 @@ mod throughput;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use prost::Message;
-use raft::eraftpb::{Entry, EntryType};
+use raft::eraftpb::Entry;
 
 pub use self::blocked_splits::BlockedSplits;
 use self::blocked_splits::RejectedSplits;
@@ -31,7 +30,7 @@ use self::scrub::ScrubTimes;
 use self::throughput::Throughput;
 use crate::consensus::RaftGroup;
 use crate::events::{MetadataEvents, Reason};
-use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
 use crate::meta::records::Key;
 use crate::meta::watch::Source;
@@ -41,7 +40,8 @@ use crate::meta::wire::{
 };
 use crate::mutants::{Mutant, active};
 use crate::partition::ReplyTo;
-use crate::partition::command::{Command, CommandKind, ReplicaState, replica_key};
+use crate::partition::command::{Command, CommandKind, ReplicaState};
+use crate::partition::committed::{self, Unapplied};
 use crate::scheduler::balance::{Balancer, PendingBalance};
 use crate::scheduler::load::LoadScheduler;
 use crate::scheduler::planner::Planner;
@@ -330,6 +330,10 @@ impl Metadata {
     }
 
     /// Applies committed entries. Returns whether the state has changed.
+    ///
+    /// # Errors
+    /// Fails if this build cannot apply an entry. The caller must then discard `batch` and `sends`,
+    /// and stop.
     pub fn apply(
         &mut self,
         group: &mut RaftGroup,
@@ -337,24 +341,21 @@ impl Metadata {
         batch: &mut Batch,
         now: Now,
         sends: &mut Sends,
-    ) -> bool {
+    ) -> Result<bool, Unapplied> {
         let Some(last) = entries.last() else {
-            return false;
+            return Ok(false);
         };
         let before = self.state.revision();
         for entry in entries {
-            if !crate::partition::membership::apply(&mut self.replica, group, entry) {
-                let is_own = group.is_leader() && entry.term == group.term();
-                self.apply_entry(entry, is_own, batch, now, sends);
-            }
-            self.replica.applied_index = entry.index;
-            self.replica.applied_term = entry.term;
+            let is_own = group.is_leader() && entry.term == group.term();
+            let applied = match self.replica.begin_entry(entry, group) {
+                Ok(Some(command)) => self.apply_command(command, entry, is_own, batch, now, sends),
+                other => other.map(drop),
+            };
+            applied.map_err(|error| error.at(GroupId::META, entry))?;
+            self.replica.end_entry(entry);
         }
-        batch.put(
-            ColumnFamily::State,
-            replica_key(GroupId::META, ReplicaId(self.replica.replica)),
-            self.replica.encode_to_vec(),
-        );
+        self.replica.store(batch);
         group.applied(last.index, last.term);
         if group.is_leader() && last.term == group.term() && !self.serving {
             self.serving = true;
@@ -376,29 +377,27 @@ impl Metadata {
         if changed && self.serving {
             self.notify_watchers(group, now, sends);
         }
-        changed
+        Ok(changed)
     }
 
     /// `is_own` means that this replica proposed the entry in its current term as leader.
-    fn apply_entry(
+    fn apply_command(
         &mut self,
+        command: Command,
         entry: &Entry,
         is_own: bool,
         batch: &mut Batch,
         now: Now,
         sends: &mut Sends,
-    ) {
-        if entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() {
-            return;
-        }
+    ) -> Result<(), committed::Error> {
         let proposed = self.proposed.remove(&entry.index);
-        let command = Command::decode_entry(&entry.data).unwrap_or_default();
-        let (term, request) = match command.kind {
-            Some(CommandKind::Meta(request)) => (command.term, request),
-            Some(CommandKind::Checksum(scrub)) => {
-                return self.replica.scrub = Some(Box::new(scrub));
+        let (term, request) = match command.kind.ok_or(committed::Error::Unknown)? {
+            CommandKind::Meta(request) => (command.term, request),
+            CommandKind::Checksum(scrub) => {
+                self.replica.scrub = Some(Box::new(scrub));
+                return Ok(());
             }
-            _ => return,
+            _ => return Err(committed::Error::Misplaced),
         };
         let outcome = if term == entry.term {
             #[cfg(feature = "next")]
@@ -451,6 +450,7 @@ impl Metadata {
             };
             sends.push((to, reply));
         }
+        Ok(())
     }
 
     /// Records the events of an applied request that changed `rows`. Only the replica that reports

@@ -67,15 +67,17 @@ impl WriteBatch {
 impl Partition {
     /// Returns whether [`Partition::evaluate_writes`] has work to do.
     pub fn has_writes_to_evaluate(&self) -> bool {
-        !self.batch.records.is_empty()
+        !self.leader.batch.records.is_empty()
     }
 
     /// Evaluates the writes whose records have arrived, and proposes or rejects them.
     pub fn evaluate_writes(&mut self, group: &mut RaftGroup, now: Now, fx: &mut Effects) {
-        for (id, generation, result) in std::mem::take(&mut self.batch.records) {
+        for (id, generation, result) in std::mem::take(&mut self.leader.batch.records) {
             // A record that was read before this replica regained leadership may be stale, even if
             // the same request is in flight again.
-            if generation == self.generation || active(Mutant::CommitsDeposedCommand) {
+            if generation == self.generation
+                || active(Mutant::CommitsDeposedCommand) && self.leader.writes.contains_key(&id)
+            {
                 self.on_record(group, id, result, now, fx);
             }
         }
@@ -90,12 +92,12 @@ impl Partition {
         fx: &mut Effects,
     ) {
         // The writes that wait for the row can form a chain only within the same entry.
-        let commands = 1 + self.latches.queue_len(&proposal.row);
+        let commands = 1 + self.leader.latches.queue_len(&proposal.row);
         let bytes = commands * proposal.entry.len();
-        if !self.batch.has_room_for(commands, bytes) {
+        if !self.leader.batch.has_room_for(commands, bytes) {
             self.propose_batch(group, fx);
         }
-        self.batch.push(proposal);
+        self.leader.batch.push(proposal);
     }
 
     /// Proposes a command in an entry of its own, after the commands with earlier timestamps.
@@ -111,8 +113,8 @@ impl Partition {
     }
 
     fn propose_batch(&mut self, group: &mut RaftGroup, fx: &mut Effects) {
-        let proposals = std::mem::take(&mut self.batch.proposals);
-        self.batch.bytes = 0;
+        let proposals = std::mem::take(&mut self.leader.batch.proposals);
+        self.leader.batch.bytes = 0;
         let entry = match &proposals[..] {
             [] => return,
             [only] => only.entry.clone(),

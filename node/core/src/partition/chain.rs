@@ -57,13 +57,14 @@ impl Partition {
     ) {
         // The next command is probably as large as the last one. If that does not fit, its
         // evaluation would be wasted.
-        while self.batch.has_room_for(1, self.batch.last_bytes())
-            && let Some(id) = self.latches.next_in_queue(row)
+        while self
+            .leader
+            .batch
+            .has_room_for(1, self.leader.batch.last_bytes())
+            && let Some(id) = self.leader.latches.next_in_queue(row)
         {
             let timestamp = self.next_timestamp(now);
-            let Some(forward) = self.writes.get(&id).map(|writing| &writing.forward) else {
-                return;
-            };
+            let forward = &self.leader.writes[&id].forward;
             let Some(write) = chainable(forward) else {
                 return;
             };
@@ -76,20 +77,20 @@ impl Partition {
                     (command, reply)
                 }
                 Err(reply) => {
-                    self.latches.share_with_next(row);
+                    self.leader.latches.share_with_next(row);
                     self.finish(id, row, reply, fx);
                     continue;
                 }
             };
             let (mut command, reply) = self.throttle_retry(forward, decided, now);
             command.is_chained = true;
-            if !self.batch.has_room_for(1, command.entry_len()) {
+            if !self.leader.batch.has_room_for(1, command.entry_len()) {
                 return;
             }
-            self.latches.share_with_next(row);
+            self.leader.latches.share_with_next(row);
             if let Some(proposal) = self.admit_command(id, row.clone(), &command, reply, now, fx) {
-                self.batch.push(proposal);
-                self.chained_writes += 1;
+                self.leader.batch.push(proposal);
+                self.counters.chained_writes += 1;
                 if !active(Mutant::ChainIgnoresPredecessor) {
                     record = record_after(&command).unwrap_or(record);
                 }

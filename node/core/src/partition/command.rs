@@ -4,7 +4,7 @@
 //! of a new term. Fields may be added, but never changed or removed.
 
 use bytes::{BufMut, Bytes, BytesMut};
-pub use kv_api::change_log::ChangeRecord;
+pub use kv_api::change_log::{Cause, ChangeRecord};
 use prost::Message;
 
 use crate::ids::{GroupId, ReplicaId};
@@ -138,9 +138,8 @@ pub struct RowWrite {
     /// The local index entries that the write adds or removes.
     #[prost(message, repeated, tag = "30")]
     pub entries: Vec<RowChange>,
-    /// The cause of the write. See [`ChangeRecord::cause`].
-    #[prost(uint32, tag = "31")]
-    pub cause: u32,
+    #[prost(enumeration = "Cause", tag = "31")]
+    pub cause: i32,
     /// The resulting changes to the item and index entry counts.
     #[prost(message, repeated, tag = "40")]
     pub counts: Vec<super::counts::Count>,
@@ -255,8 +254,7 @@ impl From<&Member> for ReplicaLocation {
 }
 
 /// The persistent state of a replica. It is a row in [`ColumnFamily::State`], written in the same
-/// batch
-/// as the entries that the replica applies.
+/// batch as the entries that the replica applies.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReplicaState {
     #[prost(uint64, tag = "1")]

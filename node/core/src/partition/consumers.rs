@@ -24,15 +24,13 @@ pub use kv_api::change_log::{
     log_end, log_position,
 };
 use prost::Message;
-use raft::eraftpb::Entry;
 
 use super::command::{Command, CommandKind, ReplicaState};
-use super::{Effects, Partition, TableDefinition};
+use super::{Partition, TableDefinition};
 use crate::api::ChangeLogState;
 use crate::consensus::RaftGroup;
 use crate::meta::indexes::ConsumerRole;
 use crate::mutants::{Mutant, active};
-use crate::store::{ColumnFamily, KeyRange};
 use crate::time::Now;
 
 /// The ID of the tombstone GC consumer, which trails all indexes.
@@ -156,17 +154,9 @@ impl Partition {
     pub fn needs_trim(&self) -> bool {
         self.state.named_consumers.is_empty()
             && self
+                .state
                 .min_checkpoint()
                 .is_some_and(|at| *at > self.state.trimmed_to)
-    }
-
-    /// Returns the lowest checkpoint.
-    fn min_checkpoint(&self) -> Option<&Bytes> {
-        self.state
-            .consumers
-            .iter()
-            .map(|consumer| &consumer.checkpoint)
-            .min()
     }
 
     /// Returns the update that makes the consumers match the table definition, if one is needed.
@@ -236,7 +226,7 @@ impl Partition {
         change: ConsumerUpdate,
         now: Now,
     ) -> bool {
-        if !self.serving || !group.may_propose() || self.is_splitting() {
+        if !self.leader.serving || !group.may_propose() || self.is_splitting() {
             return false;
         }
         let timestamp = self.next_timestamp(now);
@@ -248,116 +238,6 @@ impl Partition {
             ..Default::default()
         };
         group.propose(command.encode_entry()).is_some()
-    }
-
-    pub(super) fn apply_consumer_update(
-        &mut self,
-        command: Command,
-        entry: &Entry,
-        fx: &mut Effects,
-    ) {
-        let Some(CommandKind::UpdateConsumers(change)) = command.kind else {
-            return;
-        };
-        if command.term != entry.term
-            || command.range_version != self.state.range_version
-            || change.empty && self.has_intents()
-        {
-            self.not_applied += 1;
-            return;
-        }
-        self.state.timestamp = self.state.timestamp.max(command.timestamp);
-        if change.empty {
-            self.empty(fx);
-        }
-        let here = log_position(self.state.range_version, entry.index, 0);
-        for mut consumer in change.set {
-            let is_new = self.state.consumers.iter().all(|old| old.id != consumer.id);
-            // The leader proposes the consumer again at each tick.
-            if is_new && !self.can_add_consumers() {
-                continue;
-            }
-            match self
-                .state
-                .consumers
-                .iter_mut()
-                .find(|old| old.id == consumer.id)
-            {
-                Some(old) => {
-                    if consumer.checkpoint > old.checkpoint {
-                        (old.checkpoint, old.logged_bytes) =
-                            (consumer.checkpoint, consumer.logged_bytes);
-                    }
-                    old.backfill_watermark = old
-                        .backfill_watermark
-                        .clone()
-                        .max(consumer.backfill_watermark);
-                }
-                None => {
-                    (consumer.checkpoint, consumer.start_position) = (here.clone(), here.clone());
-                    consumer.logged_bytes = self.state.logged_bytes;
-                    consumer.backfill_watermark = self.state.start.clone();
-                    consumer.start_version = self.state.range_version;
-                    self.state.consumers.push(consumer);
-                }
-            }
-        }
-        for consumer in &mut self.state.consumers {
-            if change.end.contains(&consumer.id) && consumer.end_position.is_empty() {
-                consumer.end_position = here.clone();
-            }
-        }
-        if change.parents_drained {
-            let collectors = self
-                .state
-                .consumers
-                .iter_mut()
-                .filter(|consumer| consumer.id == TOMBSTONE_GC_ID);
-            collectors.for_each(|consumer| consumer.parent_group = 0);
-        }
-        self.state
-            .consumers
-            .retain(|consumer| !change.drop.contains(&consumer.id));
-        if let Some(update) = change.regions {
-            self.apply_region_update(update);
-        }
-        if change.trim || !change.drop.is_empty() {
-            self.trim(fx);
-        }
-    }
-
-    fn empty(&mut self, fx: &mut Effects) {
-        self.state.emptied = true;
-        self.state.counts.clear();
-        fx.batch.delete_range(KeyRange {
-            column_family: ColumnFamily::Data,
-            start: self.state.start.clone(),
-            end: self.state.end.clone(),
-        });
-    }
-
-    /// Returns whether the items were deleted together with the table.
-    pub fn is_emptied(&self) -> bool {
-        self.state.emptied && !active(Mutant::WritesAfterStreamEnd)
-    }
-
-    /// Trims the log up to the lowest checkpoint.
-    fn trim(&mut self, fx: &mut Effects) {
-        // Named consumers have no checkpoint, so they retain the whole log.
-        if !self.state.named_consumers.is_empty() {
-            return;
-        }
-        let group = self.state.group();
-        let min_checkpoint = self.min_checkpoint().cloned();
-        let end = min_checkpoint
-            .as_ref()
-            .map_or_else(|| log_end(group), |at| key_after(group, at));
-        self.state.trimmed_to = min_checkpoint.unwrap_or_default();
-        fx.batch.delete_range(KeyRange {
-            column_family: ColumnFamily::ChangeLog,
-            start: key_at(group, &[]),
-            end,
-        });
     }
 }
 
@@ -459,21 +339,9 @@ mod tests {
 
     /// Applies `change` as log entry `index`. Returns the number of range deletes.
     fn apply(partition: &mut Partition, change: ConsumerUpdate, index: u64) -> usize {
-        let command = Command {
-            term: 1,
-            range_version: 1,
-            kind: Some(CommandKind::UpdateConsumers(change)),
-            ..Default::default()
-        };
-        let entry = Entry {
-            term: 1,
-            index,
-            ..Default::default()
-        };
-        let mut fx = Effects::default();
-        partition.apply_consumer_update(command, &entry, &mut fx);
+        let batch = (partition.state).apply_at(index, CommandKind::UpdateConsumers(change));
         let cuts = |op: &&Op| matches!(op, Op::DeleteRange(_));
-        fx.batch.ops.iter().filter(cuts).count()
+        batch.ops.iter().filter(cuts).count()
     }
 
     #[test]
@@ -486,14 +354,14 @@ mod tests {
 
         // A transaction prepares a row after the update is proposed and before it is applied.
         let row = Bytes::from_static(b"row");
-        partition.intents.load(row, Default::default());
+        partition.state.intents_mut().load(row, Default::default());
         assert_eq!(partition.consumer_update(&deleted, 10), None);
         assert_eq!(apply(&mut partition, change.clone(), 20), 0);
-        assert!(!partition.is_emptied() && partition.is_logged());
+        assert!(!partition.state.is_emptied() && partition.state.is_logged());
 
-        partition.intents = Default::default();
+        *partition.state.intents_mut() = Default::default();
         assert_eq!(apply(&mut partition, change, 21), 1);
-        assert!(partition.is_emptied() && !partition.is_logged());
+        assert!(partition.state.is_emptied() && !partition.state.is_logged());
         assert_eq!(partition.consumer_update(&deleted, 10), None);
     }
 
@@ -507,14 +375,17 @@ mod tests {
                 lacks_old,
                 ..Default::default()
             };
-            partition.intents.load(Bytes::from_static(b"row"), intent);
+            partition
+                .state
+                .intents_mut()
+                .load(Bytes::from_static(b"row"), intent);
             apply(&mut partition, change.clone(), 20);
-            assert_eq!(partition.is_logged(), !lacks_old);
+            assert_eq!(partition.state.is_logged(), !lacks_old);
             let again = partition.consumer_update(&streamed, 10);
             assert_eq!(again, lacks_old.then(|| change.clone()));
-            partition.intents = Default::default();
+            *partition.state.intents_mut() = Default::default();
             apply(&mut partition, change, 21);
-            assert!(partition.is_logged());
+            assert!(partition.state.is_logged());
         }
     }
 
@@ -576,16 +447,16 @@ mod tests {
             .consumer_update(&disabled, 10)
             .expect("the stream ends");
         assert_eq!((&change.end[..], &change.drop[..]), (&[9][..], &[][..]));
-        assert!(partition.is_logged());
+        assert!(partition.state.is_logged());
         apply(&mut partition, change, 30);
         assert_eq!(
             partition.state.consumers[0].end_position,
             log_position(1, 30, 0)
         );
-        assert!(!partition.is_logged());
+        assert!(!partition.state.is_logged());
         assert_eq!(partition.consumer_update(&disabled, 10), None);
         let mut child = ReplicaState::default();
-        split(&mut partition.state, &mut child, 40, 2);
+        split(partition.state.replica_mut(), &mut child, 40, 2);
         assert!(child.consumers.is_empty() && partition.state.consumers[0].closed.is_empty());
         let change = partition.consumer_update(&definition(&[], &[]), 10);
         assert_eq!(change.expect("the stream is dropped").drop, [9]);

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kv_model::encoding::record::Record;
+use kv_model::encoding::{Error as EncodingError, item};
 use prost::Message as _;
-use raft::eraftpb::Entry as LogEntry;
 
 use super::command::{Command, CommandKind, RowChange, RowChanges};
 use super::counts::{self, Count};
@@ -27,7 +27,6 @@ use crate::admission::{Charge, EntriesLoad, Throttle};
 use crate::api::{Entry, Operation, RequestClass, Response, WriteResponse};
 use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
-use crate::store::ColumnFamily;
 use crate::time::Now;
 use crate::wire::{Forward, ForwardResponse, Rejection};
 
@@ -132,14 +131,6 @@ fn entries_of(forward: &Forward) -> &[Entry] {
     }
 }
 
-/// Returns the size of the entry in a record, or `None` for a tombstone.
-fn size(record: &[u8]) -> Option<u64> {
-    let record = Record::parse(record).ok().filter(|r| !r.tombstone)?;
-    kv_model::encoding::item::size(record.payload)
-        .ok()
-        .map(|size| size as u64)
-}
-
 /// What a batch of entries needs to know about the record that it replaces. The records themselves
 /// would take up to 100 MB per batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,13 +142,17 @@ pub struct StoredEntry {
 }
 
 impl StoredEntry {
-    /// Summarizes a stored record. Returns `None` if it cannot be parsed.
-    pub fn of(record: &[u8]) -> Option<StoredEntry> {
-        let parsed = Record::parse(record).ok()?;
-        Some(StoredEntry {
+    /// Summarizes a record.
+    ///
+    /// # Errors
+    /// Fails if the record or its item cannot be decoded.
+    pub fn of(record: &[u8]) -> Result<StoredEntry, EncodingError> {
+        let parsed = Record::parse(record)?;
+        let size = (!parsed.tombstone).then(|| item::size(parsed.payload));
+        Ok(StoredEntry {
             version: parsed.clock,
             is_tombstone: parsed.tombstone,
-            size: size(record),
+            size: size.transpose()?.map(|size| size as u64),
         })
     }
 }
@@ -167,8 +162,7 @@ fn newer(
     entries: &[Entry],
     found: &[Option<StoredEntry>],
     latched: &BTreeSet<Bytes>,
-) -> RowChanges {
-    let clock = |record: &[u8]| Record::parse(record).map(|r| (r.clock, r.tombstone));
+) -> Result<RowChanges, EncodingError> {
     let mut rows = Vec::new();
     let mut counts = Vec::new();
     // If a row appears twice in the request, the second entry replaces the size of the first.
@@ -176,24 +170,24 @@ fn newer(
     for (entry, found) in entries.iter().zip(found) {
         let stored = found.map(|found| (found.version, found.is_tombstone));
         let row = entry.row.clone();
-        let is_newer = match clock(&entry.record) {
-            _ if entry.expected_version > 0 => {
-                stored == Some((entry.expected_version, false)) && latched.contains(&row)
-            }
-            Ok((version, _)) if entry.purge => {
-                if stored == Some((version, true)) {
+        let (is_newer, new) = if entry.expected_version > 0 {
+            // An empty record deletes the row.
+            let new = (!entry.record.is_empty()).then(|| StoredEntry::of(&entry.record));
+            let is_expected = stored == Some((entry.expected_version, false));
+            (is_expected && latched.contains(&row), new.transpose()?)
+        } else {
+            let new = StoredEntry::of(&entry.record)?;
+            if entry.purge {
+                if stored == Some((new.version, true)) {
                     rows.push(RowChange { row, record: None });
                 }
                 continue;
             }
-            Ok((version, _)) => {
-                stored.is_none_or(|(stored, _)| stored < version)
-                    || active(Mutant::AppliesOlderEntries)
-            }
-            Err(_) => false,
+            let is_newer = stored.is_none_or(|(stored, _)| stored < new.version);
+            (is_newer || active(Mutant::AppliesOlderEntries), Some(new))
         };
         if is_newer {
-            let new = size(&entry.record);
+            let new = new.and_then(|new| new.size);
             let old = match sizes.insert(&entry.row, new) {
                 Some(earlier) => earlier,
                 None => found.and_then(|found| found.size),
@@ -203,11 +197,11 @@ fn newer(
             rows.push(RowChange { row, record });
         }
     }
-    RowChanges {
+    Ok(RowChanges {
         rows,
         counts,
         is_load: false,
-    }
+    })
 }
 
 impl Partition {
@@ -237,31 +231,29 @@ impl Partition {
             has_records: entries_of(&forward)
                 .iter()
                 .any(|entry| entry.expected_version > 0),
-            queue: self.entries.waiting,
+            queue: self.leader.entries.waiting,
         };
         let memory = match self.admission.admit_entries(admission_state, load) {
             Ok(memory) => memory,
             Err(throttle) => return fx.reply(to, throttled(&forward, throttle)),
         };
-        if let Some(number) = self.entries.insert(forward, to, memory) {
+        if let Some(number) = self.leader.entries.insert(forward, to, memory) {
             self.start_entries(number, fx);
         }
     }
 
     fn start_entries(&mut self, number: u64, fx: &mut Effects) {
-        let Some(pending) = self.entries.requests.get_mut(&number) else {
-            return;
-        };
-        let Some(operation) = pending.forward.operation.clone() else {
-            return;
-        };
+        let pending = self.leader.entries.requests.get_mut(&number);
+        let pending = pending.expect("a request is removed only after it has started");
+        let operation = pending.forward.operation.clone();
+        let operation = operation.expect("`on_request` has matched the operation");
         for entry in entries_of(&pending.forward) {
-            if entry.expected_version > 0 && self.latches.try_acquire(&entry.row) {
+            if entry.expected_version > 0 && self.leader.latches.try_acquire(&entry.row) {
                 pending.latched.insert(entry.row.clone());
             }
         }
         let read = fx.read(operation);
-        self.entries.reads.insert(read, number);
+        self.leader.entries.reads.insert(read, number);
     }
 
     /// Continues a request after its rows have been read.
@@ -273,13 +265,10 @@ impl Partition {
         now: Now,
         fx: &mut Effects,
     ) {
-        let Some(number) = self.entries.reads.remove(&read) else {
-            return;
-        };
+        let number = self.leader.entries.reads.remove(&read);
+        let number = number.expect("`on_read` has found the read");
         let timestamp = self.next_timestamp(now);
-        let Some(pending) = self.entries.requests.get(&number) else {
-            return;
-        };
+        let pending = &self.leader.entries.requests[&number];
         let forward = &pending.forward;
         let found = match found {
             Ok(found) => found,
@@ -291,7 +280,12 @@ impl Partition {
         let changes = if is_load(forward) {
             self.loaded_rows(entries_of(forward), &found)
         } else {
-            Ok(newer(entries_of(forward), &found, &pending.latched))
+            newer(entries_of(forward), &found, &pending.latched).map_err(|error| {
+                (
+                    Rejection::Validation,
+                    format!("cannot decode an entry: {error}"),
+                )
+            })
         };
         let changes = match changes {
             Ok(changes) => changes,
@@ -308,11 +302,9 @@ impl Partition {
             return self.finish_entries(number, reply, fx);
         }
         // As with writes, wait for the split or leader transfer, which finishes shortly.
-        if self.is_splitting()
-            || group.is_transferring_leader() && self.splits.leader_wait_until > 0
-        {
+        if self.is_splitting() || group.is_transferring_leader() && self.leader.wait_until > 0 {
             let request = self.release_entries(number, fx);
-            return self.waiting.extend(request);
+            return self.leader.waiting.extend(request);
         }
         let command = Command {
             term: group.term(),
@@ -324,7 +316,7 @@ impl Partition {
         };
         match group.propose(command.encode_entry()) {
             Some((index, _)) => {
-                self.entries.proposed.insert(index, number);
+                self.leader.entries.proposed.insert(index, number);
             }
             None if group.may_propose() => {
                 let reply = throttled(forward, self.admission.reject(Throttle::ReplicationBacklog));
@@ -341,37 +333,13 @@ impl Partition {
         }
     }
 
-    pub(super) fn apply_entries(&mut self, command: Command, entry: &LogEntry, fx: &mut Effects) {
-        let Some(CommandKind::WriteEntries(changes)) = command.kind else {
+    /// Responds to the request whose entries log entry `index` holds, if this replica proposed it.
+    pub(super) fn on_entries_applied(&mut self, index: u64, is_applied: bool, fx: &mut Effects) {
+        let Some(number) = self.leader.entries.proposed.remove(&index) else {
             return;
         };
-        let applies = command.term == entry.term
-            && command.range_version == self.state.range_version
-            && command.timestamp <= command.deadline
-            && !(changes.is_load && self.has_ended_load());
-        if applies {
-            self.state.timestamp = self.state.timestamp.max(command.timestamp);
-            counts::add(&mut self.state.counts, &changes.counts);
-            for RowChange { row, record } in changes.rows {
-                match record {
-                    Some(record) => fx.batch.put(ColumnFamily::Data, row, record),
-                    None => fx.batch.delete(ColumnFamily::Data, row),
-                }
-            }
-        } else {
-            self.not_applied += 1;
-        }
-        let Some(number) = self.entries.proposed.remove(&entry.index) else {
-            return;
-        };
-        let Some(pending) = self.entries.requests.get(&number) else {
-            return;
-        };
-        let reply = if applies {
-            self.response(&pending.forward, Response::Write(WriteResponse::default()))
-        } else {
-            rejection(&pending.forward, Rejection::NotApplied, "")
-        };
+        let forward = &self.leader.entries.requests[&number].forward;
+        let reply = self.empty_response(forward, is_applied);
         self.finish_entries(number, reply, fx);
     }
 
@@ -383,12 +351,12 @@ impl Partition {
 
     /// Removes and returns a request, and starts the requests that waited only for its rows.
     fn release_entries(&mut self, number: u64, fx: &mut Effects) -> Option<(Forward, ReplyTo)> {
-        for row in std::mem::take(&mut self.entries.requests.get_mut(&number)?.latched) {
-            if let Some(write) = self.latches.release(&row) {
+        for row in std::mem::take(&mut self.leader.entries.requests.get_mut(&number)?.latched) {
+            if let Some(write) = self.leader.latches.release(&row) {
                 self.start(write, fx);
             }
         }
-        let (forward, to, ready) = self.entries.remove(number)?;
+        let (forward, to, ready) = self.leader.entries.remove(number)?;
         for next in ready {
             self.start_entries(next, fx);
         }
@@ -398,7 +366,7 @@ impl Partition {
     /// Fails all requests after a loss of leadership or a split, so that their senders retry. The
     /// caller has released all latches.
     pub(super) fn fail_entries(&mut self, leader: u64, fx: &mut Effects) {
-        let requests = std::mem::take(&mut self.entries).requests;
+        let requests = std::mem::take(&mut self.leader.entries).requests;
         for EntryRequest { forward, to, .. } in requests.into_values() {
             let reply = ForwardResponse {
                 leader,
@@ -427,8 +395,17 @@ mod tests {
         found: &[Option<Bytes>],
         latched: &BTreeSet<Bytes>,
     ) -> RowChanges {
-        let stored = found.iter().map(|record| StoredEntry::of(record.as_ref()?));
-        newer(entries, &stored.collect::<Vec<_>>(), latched)
+        let stored = found
+            .iter()
+            .map(|record| StoredEntry::of(record.as_ref()?).ok());
+        newer(entries, &stored.collect::<Vec<_>>(), latched).unwrap()
+    }
+
+    #[test]
+    fn an_undecodable_entry_is_an_error() {
+        let mut entry = entry(5, false);
+        entry.record = entry.record.slice(..3);
+        assert!(newer(&[entry], &[None], &BTreeSet::new()).is_err());
     }
 
     fn record(clock: u64, tombstone: bool) -> Bytes {
@@ -634,12 +611,12 @@ mod tests {
             Now::default(),
             &mut fx,
         );
-        let latched = &partition.entries.requests[&1].latched;
+        let latched = &partition.leader.entries.requests[&1].latched;
         assert_eq!(Vec::from_iter(latched), ["b"], "row a is already latched");
         let read = fx.next_read;
         write(&mut partition, 2, "b", &mut fx);
         assert_eq!(fx.next_read, read, "the write waits for the latch");
-        let found = Ok(vec![StoredEntry::of(&record(4, false)), None]);
+        let found = Ok(vec![StoredEntry::of(&record(4, false)).ok(), None]);
         partition.on_entries_read(&mut follower(), read, found, Now::default(), &mut fx);
         let is_done =
             |effect: &Effect| matches!(effect, Effect::Reply(_, r) if r.rejection.is_none());

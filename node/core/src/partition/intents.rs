@@ -26,11 +26,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kv_model::encoding::record::Record;
 use prost::Message;
-use raft::eraftpb::Entry;
 
-use super::command::{Command, CommandKind, RowChange, RowWrite, intent_key};
+use super::command::{Command, CommandKind, RowWrite, intent_key};
 use super::{Effect, Effects, Partition, ReadIndexWaiter, ReplyTo, rejection, throttled};
 use crate::admission::{ClassBytes, MemoryKind, SizeClass, Throttle};
 use crate::api::{Attempt, Consistency, Finish, Operation, Response, WriteResponse};
@@ -134,6 +132,11 @@ impl Intents {
         self.by_row.is_empty()
     }
 
+    /// Returns whether any intent [lacks the old item](Intent::lacks_old).
+    pub fn any_lacks_old(&self) -> bool {
+        self.by_row.values().any(|intent| intent.lacks_old)
+    }
+
     /// Returns the earliest prepare timestamp.
     pub fn oldest(&self) -> Option<u64> {
         self.by_row.values().map(|intent| intent.prepared_at).min()
@@ -168,7 +171,7 @@ impl Intents {
         self.bytes.subtract(class, bytes);
     }
 
-    fn put(&mut self, row: Bytes, intent: Intent, batch: &mut Batch) {
+    pub(super) fn put(&mut self, row: Bytes, intent: Intent, batch: &mut Batch) {
         batch.put(
             ColumnFamily::State,
             intent_key(&row),
@@ -177,7 +180,7 @@ impl Intents {
         self.load(row, intent);
     }
 
-    fn take(&mut self, row: &Bytes, batch: &mut Batch) -> Option<Intent> {
+    pub(super) fn take(&mut self, row: &Bytes, batch: &mut Batch) -> Option<Intent> {
         let intent = self.by_row.remove(row)?;
         self.uncount(row, &intent);
         batch.delete(ColumnFamily::State, intent_key(row));
@@ -207,8 +210,8 @@ struct StatusQuery {
 pub(super) struct Resolutions {
     queries: BTreeMap<Bytes, StatusQuery>,
     next: u64,
-    /// The proposed resolutions by log index: the row, and the `Finish` request if there is one.
-    proposed: BTreeMap<u64, (Bytes, Option<(Forward, ReplyTo)>)>,
+    /// The proposed resolutions by log index, each with its `Finish` request if there is one.
+    proposed: BTreeMap<u64, Option<(Forward, ReplyTo)>>,
 }
 
 impl Resolutions {
@@ -218,31 +221,6 @@ impl Resolutions {
             .values()
             .map(|a| a.reads.len() + a.late_reads.len());
         self.proposed.len() + reads.sum::<usize>()
-    }
-}
-
-/// Rewrites the records of an intent's write with the commit timestamp.
-fn with_timestamp(write: RowWrite, timestamp: u64) -> RowWrite {
-    let restamp = |record: Bytes| match Record::parse(&record) {
-        Ok(parsed) => {
-            let mut out = Vec::with_capacity(record.len());
-            Record {
-                clock: timestamp,
-                ..parsed
-            }
-            .encode_into(&mut out);
-            out.into()
-        }
-        Err(_) => record,
-    };
-    let entries = write.entries.into_iter().map(|change| RowChange {
-        record: change.record.map(restamp),
-        ..change
-    });
-    RowWrite {
-        entries: entries.collect(),
-        record: write.record.map(restamp),
-        ..write
     }
 }
 
@@ -259,13 +237,7 @@ impl Partition {
     /// Returns whether the partition has intents. If it does, a read that bypasses the state
     /// machine may miss a transaction that is already visible in other partitions.
     pub fn has_intents(&self) -> bool {
-        !self.intents.is_empty()
-    }
-
-    /// Returns whether a consumer that is registered now would receive every change in full.
-    pub(super) fn can_add_consumers(&self) -> bool {
-        !self.intents.by_row.values().any(|intent| intent.lacks_old)
-            || active(Mutant::AddsConsumerDespiteIntents)
+        !self.state.intents().is_empty()
     }
 
     // ---- requests that meet an intent ----
@@ -278,14 +250,14 @@ impl Partition {
         leased: bool,
         fx: &mut Effects,
     ) -> Option<(Forward, ReplyTo)> {
-        let row = strong_get_row(&forward).filter(|row| self.intents.get(row).is_some());
+        let row = strong_get_row(&forward).filter(|row| self.state.intents().get(row).is_some());
         let Some(row) = row else {
             return Some((forward, to));
         };
         if active(Mutant::ReadsPastIntents) {
             return Some((forward, to));
         }
-        match self.resolutions.queries.get_mut(&row) {
+        match self.leader.resolutions.queries.get_mut(&row) {
             Some(query) => query.late_reads.push((forward, to, leased)),
             None => {
                 let query = self.query_status(&row, false, fx);
@@ -297,10 +269,10 @@ impl Partition {
 
     /// Blocks a write if its row has an intent. Returns whether it did.
     pub(super) fn block_write(&mut self, id: RequestId, row: &Bytes, fx: &mut Effects) -> bool {
-        if self.intents.get(row).is_none() || active(Mutant::WritesPastIntents) {
+        if self.state.intents().get(row).is_none() || active(Mutant::WritesPastIntents) {
             return false;
         }
-        match self.resolutions.queries.get_mut(row) {
+        match self.leader.resolutions.queries.get_mut(row) {
             Some(query) => query.write = Some(id),
             None => self.query_status(row, false, fx).write = Some(id),
         }
@@ -310,9 +282,9 @@ impl Partition {
     /// Queries the transaction record of a row's intent. The result is recent enough for all
     /// requests that are waiting now.
     fn query_status(&mut self, row: &Bytes, abort: bool, fx: &mut Effects) -> &mut StatusQuery {
-        self.resolutions.next += 1;
-        let number = self.resolutions.next;
-        if let Some(intent) = self.intents.get(row) {
+        self.leader.resolutions.next += 1;
+        let number = self.leader.resolutions.next;
+        if let Some(intent) = self.state.intents().get(row) {
             fx.list.push(Effect::QueryStatus {
                 row: row.clone(),
                 number,
@@ -320,7 +292,12 @@ impl Partition {
                 abort,
             });
         }
-        let query = self.resolutions.queries.entry(row.clone()).or_default();
+        let query = self
+            .leader
+            .resolutions
+            .queries
+            .entry(row.clone())
+            .or_default();
         (query.number, query.abort) = (number, abort);
         query.reads.append(&mut query.late_reads);
         query
@@ -328,18 +305,19 @@ impl Partition {
 
     /// Sends aborting status queries for expired intents.
     pub fn abort_expired_intents(&mut self, now: Now, fx: &mut Effects) {
-        if !self.serving || self.intents.is_empty() {
+        if !self.leader.serving || self.state.intents().is_empty() {
             return;
         }
         let time = self.next_timestamp(now);
         let in_flight = self
+            .leader
             .resolutions
             .queries
             .values()
             .filter(|query| query.abort);
         let in_flight = in_flight.count();
-        let expired = self.intents.by_row.iter().filter(|(row, intent)| {
-            intent.is_expired(time) && !self.resolutions.queries.contains_key(*row)
+        let expired = self.state.intents().by_row.iter().filter(|(row, intent)| {
+            intent.is_expired(time) && !self.leader.resolutions.queries.contains_key(*row)
         });
         let rows: Vec<Bytes> = expired
             .take(EXPIRED_MAX.saturating_sub(in_flight))
@@ -360,13 +338,13 @@ impl Partition {
         now: Now,
         fx: &mut Effects,
     ) {
-        let query = self.resolutions.queries.get(row);
+        let query = self.leader.resolutions.queries.get(row);
         let query = query.filter(|query| query.number == number && !query.resolving);
         let Some(abort_requested) = query.map(|query| query.abort) else {
             return;
         };
         let time = self.next_timestamp(now);
-        let Some(intent) = self.intents.get(row) else {
+        let Some(intent) = self.state.intents().get(row) else {
             return self.retry_waiters(row, fx);
         };
         let (attempt, is_expired) = (intent.attempt.clone(), intent.is_expired(time));
@@ -397,8 +375,8 @@ impl Partition {
         };
         match self.propose_finish(group, finish, now) {
             Some(index) => {
-                self.resolutions.proposed.insert(index, (row.clone(), None));
-                if let Some(query) = self.resolutions.queries.get_mut(row) {
+                self.leader.resolutions.proposed.insert(index, None);
+                if let Some(query) = self.leader.resolutions.queries.get_mut(row) {
                     query.resolving = true;
                 }
             }
@@ -419,9 +397,9 @@ impl Partition {
         // A rejected write passes the latch to the next write, which joins the same query and is
         // rejected in this loop too. With one query per write, the last write would wait for all of
         // the queries.
-        while let Some(query) = self.resolutions.queries.get_mut(row)
+        while let Some(query) = self.leader.resolutions.queries.get_mut(row)
             && let Some(id) = query.write.take()
-            && let Some(writing) = self.writes.get(&id)
+            && let Some(writing) = self.leader.writes.get(&id)
         {
             let same_token = match &writing.forward.operation {
                 Some(Operation::Prepare(prepare)) => prepare.attempt.record == attempt.record,
@@ -436,17 +414,17 @@ impl Partition {
             self.reject_write(group, id, row.clone(), reply, now, fx);
         }
         self.serve_waiting_reads(row, status, fx);
-        let query = self.resolutions.queries.get(row);
+        let query = self.leader.resolutions.queries.get(row);
         if query.is_some_and(|query| !query.late_reads.is_empty()) {
             self.query_status(row, false, fx);
         } else {
-            self.resolutions.queries.remove(row);
+            self.leader.resolutions.queries.remove(row);
         }
     }
 
     /// Responds to the reads that arrived before a query that found no decision.
     fn serve_waiting_reads(&mut self, row: &Bytes, status: AttemptStatus, fx: &mut Effects) {
-        let Some(query) = self.resolutions.queries.get_mut(row) else {
+        let Some(query) = self.leader.resolutions.queries.get_mut(row) else {
             return;
         };
         for (forward, to, leased) in std::mem::take(&mut query.reads) {
@@ -465,7 +443,7 @@ impl Partition {
 
     /// Retries the requests that waited for an intent, after it was resolved or replaced.
     fn retry_waiters(&mut self, row: &Bytes, fx: &mut Effects) {
-        let Some(query) = self.resolutions.queries.remove(row) else {
+        let Some(query) = self.leader.resolutions.queries.remove(row) else {
             return;
         };
         if let Some(id) = query.write {
@@ -487,25 +465,26 @@ impl Partition {
         fx: &mut Effects,
     ) {
         let Some(Operation::Finish(finish)) = &forward.operation else {
-            return;
+            unreachable!("`on_request` has matched the operation");
         };
-        let intent = self.intents.get(&finish.row);
+        let intent = self.state.intents().get(&finish.row);
         if intent.is_none_or(|intent| intent.attempt.id != finish.attempt) {
             // The intent is already resolved, provided that this replica still leads.
             let reply = self.response(&forward, Response::Write(WriteResponse::default()));
             return if self.lease_until(group) > now.mono_us {
                 fx.reply(to, reply)
             } else {
-                self.read_index_queue
+                self.leader
+                    .read_index
                     .push(ReadIndexWaiter::Reply(reply, to))
             };
         }
-        let row = finish.row.clone();
         match self.propose_finish(group, finish.clone(), now) {
             Some(index) => {
-                self.resolutions
+                self.leader
+                    .resolutions
                     .proposed
-                    .insert(index, (row, Some((forward, to))));
+                    .insert(index, Some((forward, to)));
             }
             None => {
                 let throttle = self.admission.reject(Throttle::ReplicationBacklog);
@@ -516,7 +495,8 @@ impl Partition {
 
     fn propose_finish(&mut self, group: &mut RaftGroup, finish: Finish, now: Now) -> Option<u64> {
         // Later writes to the row must get later versions, also after a mere condition check.
-        self.clock
+        self.leader
+            .clock
             .observe(HlcTimestamp(finish.commit_timestamp), now);
         let timestamp = self.next_timestamp(now);
         let command = Command {
@@ -530,65 +510,31 @@ impl Partition {
         proposed.map(|(index, _)| index)
     }
 
-    pub(super) fn apply_prepare(&mut self, prepared: PrepareRow, batch: &mut Batch) {
-        self.intents.put(prepared.row, prepared.intent, batch);
-    }
-
-    pub(super) fn apply_finish(&mut self, command: Command, entry: &Entry, fx: &mut Effects) {
-        let Some(CommandKind::Finish(finish)) = command.kind else {
-            return;
-        };
-        let row = finish.row;
-        let applies = command.term == entry.term
-            && command.range_version == self.state.range_version
-            && self.state.holds(&row);
-        if applies {
-            self.state.timestamp = self.state.timestamp.max(command.timestamp);
-            let is_same_attempt = self.intents.get(&row);
-            let is_same_attempt =
-                is_same_attempt.is_some_and(|intent| intent.attempt.id == finish.attempt);
-            if is_same_attempt
-                && let Some(intent) = self.intents.take(&row, &mut fx.batch)
-                && let Some(write) = intent.write.filter(|_| finish.commit)
-            {
-                let version = finish.commit_timestamp.max(intent.prepared_at);
-                let write = with_timestamp(write, version);
-                let id = intent.id.unwrap_or_default();
-                self.apply_write(
-                    self.state.group(),
-                    id,
-                    command.timestamp,
-                    version,
-                    write,
-                    (entry.index, 0),
-                    fx,
-                );
-            }
-        } else {
-            self.not_applied += 1;
-        }
-        let queried = match self.resolutions.proposed.remove(&entry.index) {
-            Some((_, Some((forward, to)))) => {
-                let reply = if applies {
-                    self.response(&forward, Response::Write(WriteResponse::default()))
-                } else {
-                    rejection(&forward, Rejection::NotApplied, "")
-                };
-                fx.reply(to, reply);
+    /// Continues the requests that waited for the resolution in log entry `index`.
+    pub(super) fn on_finish_applied(
+        &mut self,
+        index: u64,
+        row: &Bytes,
+        is_applied: bool,
+        fx: &mut Effects,
+    ) {
+        let queried = match self.leader.resolutions.proposed.remove(&index) {
+            Some(Some((forward, to))) => {
+                fx.reply(to, self.empty_response(&forward, is_applied));
                 false
             }
-            Some((_, None)) => true,
+            Some(None) => true,
             None => false,
         };
-        if applies || queried {
-            self.retry_waiters(&row, fx);
+        if is_applied || queried {
+            self.retry_waiters(row, fx);
         }
     }
 
     /// Takes the reads that wait for intents, after the range has changed. Proposed resolutions are
     /// still handled when their log entries are applied.
     pub(super) fn take_blocked_reads(&mut self) -> Vec<(Forward, ReplyTo)> {
-        let queries = std::mem::take(&mut self.resolutions.queries).into_values();
+        let queries = std::mem::take(&mut self.leader.resolutions.queries).into_values();
         let reads = queries.flat_map(|query| query.reads.into_iter().chain(query.late_reads));
         reads.map(|(forward, to, _)| (forward, to)).collect()
     }
@@ -599,13 +545,13 @@ impl Partition {
             queries,
             proposed,
             next,
-        } = std::mem::take(&mut self.resolutions);
+        } = std::mem::take(&mut self.leader.resolutions);
         // Keep the counter, so that the result of an old query cannot match a query of a later
         // term.
-        self.resolutions.next = next;
+        self.leader.resolutions.next = next;
         let reads = queries.into_values();
         let reads = reads.flat_map(|query| query.reads.into_iter().chain(query.late_reads));
-        let finishes = proposed.into_values().filter_map(|(_, request)| request);
+        let finishes = proposed.into_values().flatten();
         for (forward, to) in reads.map(|(forward, to, _)| (forward, to)).chain(finishes) {
             let reply = ForwardResponse {
                 leader,
@@ -648,13 +594,13 @@ mod tests {
         let mut group = RaftGroup::new(id, replica, log, BTreeMap::new(), 7, false, NOW).unwrap();
         group.campaign(NOW);
         let mut partition = Partition::new(ReplicaState::default());
-        partition.serving = true;
+        partition.leader.serving = true;
         partition.definition = Some(Arc::new(TableDefinition::of(Table::default())));
         let intent = Intent {
             expires_at: HlcTimestamp::from_wall(expires_ms).0,
             ..Default::default()
         };
-        partition.intents.load(ROW, intent);
+        partition.state.intents_mut().load(ROW, intent);
         (partition, group)
     }
 
@@ -724,7 +670,7 @@ mod tests {
             "all requests wait for the abort"
         );
         partition.on_transaction_status(&mut group, &ROW, 2, AttemptStatus::Aborted, NOW, &mut fx);
-        assert!(partition.resolutions.queries[&ROW].resolving);
+        assert!(partition.leader.resolutions.queries[&ROW].resolving);
         // If another attempt has committed the record, the abort has no effect, and the write stops
         // waiting.
         let (mut partition, mut group) = leader(NOW.wall_ms - 1);
@@ -789,7 +735,7 @@ mod tests {
         );
         partition.on_transaction_status(&mut group, &ROW, 2, AttemptStatus::Pending, NOW, &mut fx);
         assert_eq!(drain_effects(&mut fx), (Vec::new(), 0, 2));
-        assert_eq!(partition.resolutions.len(), 0);
-        assert!(partition.resolutions.queries.is_empty());
+        assert_eq!(partition.leader.resolutions.len(), 0);
+        assert!(partition.leader.resolutions.queries.is_empty());
     }
 }

@@ -26,10 +26,6 @@ pub(super) fn is_load(forward: &Forward) -> bool {
 }
 
 impl Partition {
-    pub(super) fn has_ended_load(&self) -> bool {
-        self.state.load_ended && !active(Mutant::AcceptsLateLoads)
-    }
-
     /// Returns the rows that a batch adds, with their local index entries. `found` holds the
     /// stored record of each entry's row.
     pub(super) fn loaded_rows(
@@ -41,7 +37,7 @@ impl Partition {
             return Err((Rejection::NotLeader, String::new()));
         };
         let is_loading = definition.record.is_loading() || active(Mutant::AcceptsLateLoads);
-        if self.has_ended_load() || !is_loading {
+        if self.state.has_ended_load() || !is_loading {
             let message = "the table is not being loaded any more";
             return Err((Rejection::Validation, message.to_owned()));
         }

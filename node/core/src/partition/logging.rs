@@ -26,13 +26,6 @@ pub(super) enum Needed {
 }
 
 impl Partition {
-    /// Returns whether the change log is being written.
-    pub(super) fn is_logged(&self) -> bool {
-        let mut consumers = self.state.consumers.iter();
-        !self.state.named_consumers.is_empty()
-            || consumers.any(|consumer| consumer.end_position.is_empty())
-    }
-
     /// Returns what the consumers need of this write. Every consumer that exists when the write is
     /// applied is known now: it is in the replica state if an earlier leader registered it, or in
     /// the table definition if this leader does. An index that is registered later gets the item

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use raft::eraftpb::{Entry, EntryType};
+use raft::eraftpb::{ConfChangeV2, ConfState, Entry};
 
 use crate::consensus::RaftGroup;
 use crate::ids::{NodeId, ReplicaId};
 use crate::meta::records::{Member, Role};
 use crate::partition::command::{ReplicaLocation, ReplicaState};
+use crate::partition::committed::Error;
 use crate::wire::codec;
 
 /// The context of a membership change: the node of each replica.
@@ -24,16 +25,36 @@ pub fn context(target: &[Member]) -> Vec<u8> {
     ChangeContext { places }.encode_to_vec()
 }
 
-/// Applies `entry` if it is a membership change. Returns `false` for any other entry.
-pub fn apply(state: &mut ReplicaState, group: &mut RaftGroup, entry: &Entry) -> bool {
-    if entry.get_entry_type() != EntryType::EntryConfChangeV2 {
-        return false;
+/// The only part of a Raft group that applying an entry may use.
+pub trait Membership {
+    /// Applies a change, and returns the new configuration. `nodes` has the node of every replica
+    /// before and after it. Returns `None` if the change is invalid for the current configuration.
+    fn change(&mut self, change: &ConfChangeV2, nodes: Nodes) -> Option<ConfState>;
+
+    fn set_nodes(&mut self, nodes: Nodes);
+}
+
+/// The node of each replica.
+pub type Nodes = BTreeMap<ReplicaId, NodeId>;
+
+impl Membership for RaftGroup {
+    fn change(&mut self, change: &ConfChangeV2, nodes: Nodes) -> Option<ConfState> {
+        self.apply_conf_change(change, nodes).ok()
     }
-    // The group's own leaders wrote the entry. If it cannot be decoded, all replicas skip it alike.
-    let Ok(change) = codec::conf_change(&entry.data) else {
-        return true;
-    };
-    let added = ChangeContext::decode(entry.context.clone()).unwrap_or_default();
+
+    fn set_nodes(&mut self, nodes: Nodes) {
+        self.set_members(nodes);
+    }
+}
+
+/// Applies an entry that holds a membership change.
+pub(super) fn apply(
+    state: &mut ReplicaState,
+    raft: &mut impl Membership,
+    entry: &Entry,
+) -> Result<(), Error> {
+    let change = codec::conf_change(&entry.data).map_err(|_| Error::Membership)?;
+    let added = ChangeContext::decode(entry.context.clone()).map_err(|_| Error::Membership)?;
     let mut places: BTreeMap<u64, u64> = state
         .locations
         .iter()
@@ -44,8 +65,9 @@ pub fn apply(state: &mut ReplicaState, group: &mut RaftGroup, entry: &Entry) -> 
         .iter()
         .map(|(replica, node)| (ReplicaId(*replica), NodeId(*node)))
         .collect();
-    let Ok(conf) = group.apply_conf_change(&change, node_of) else {
-        return true;
+    // All replicas have the same configuration at this entry, so they reject a change alike.
+    let Some(conf) = raft.change(&change, node_of) else {
+        return Ok(());
     };
     places.retain(|replica, _| {
         [
@@ -64,13 +86,13 @@ pub fn apply(state: &mut ReplicaState, group: &mut RaftGroup, entry: &Entry) -> 
     state.set_conf_state(&conf);
     state.highest_replica = highest_replica(state);
     state.member_version += 1;
-    group.set_members(
+    raft.set_nodes(
         places
             .into_iter()
             .map(|(replica, node)| (ReplicaId(replica), NodeId(node)))
             .collect(),
     );
-    true
+    Ok(())
 }
 
 /// Returns the greatest replica ID that the group ever had.

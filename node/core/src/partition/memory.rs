@@ -35,7 +35,7 @@ impl Partition {
 
     /// The size of the dedup table and the intents, in bytes.
     pub fn retained_bytes(&self) -> usize {
-        self.requests.bytes().total() + self.intents.bytes().total()
+        self.state.requests().bytes().total() + self.state.intents().bytes().total()
     }
 
     /// Records that a follower is short of memory.
@@ -50,8 +50,8 @@ impl Partition {
 
     pub(super) fn charge_retained_memory(&mut self) {
         for (at, class) in CLASSES.into_iter().enumerate() {
-            self.memory.dedup[at].set(self.requests.bytes().of(class));
-            self.memory.intents[at].set(self.intents.bytes().of(class));
+            self.memory.dedup[at].set(self.state.requests().bytes().of(class));
+            self.memory.intents[at].set(self.state.intents().bytes().of(class));
         }
     }
 }

@@ -1,14 +1,16 @@
-//! A partition: a range of rows that one Raft group replicates. This module holds the partition's
-//! state machine and the request processing of its leader.
+//! A partition: a range of rows that one Raft group replicates. A [`Partition`] has two halves.
+//! `state` is what all replicas share, and only committed entries change it. `leader` holds the
+//! requests in flight, which the other modules process.
 //!
 //! | Module | Purpose |
 //! | --- | --- |
-//! | `apply` | Applies committed entries to the state machine. |
+//! | `apply` | Passes committed entries to `state`, and responds to their requests. |
 //! | `archive` | Resolves timestamps and advances the checkpoints of backups. |
 //! | `batch` | Puts the writes of one step into one log entry. |
 //! | `chain` | Evaluates the writes that wait for one row together. |
 //! | [`collections`] | Enforces the size limit of item collections. |
 //! | [`command`] | Defines log commands, the replica state and their keys. |
+//! | [`committed`] | Decodes committed entries, also for the metadata group. |
 //! | [`counts`] | Counts items and index entries. |
 //! | `definition` | Holds the table definition and computes index entries. |
 //! | `deletes` | Gives absent items a version, for transactional reads. |
@@ -26,7 +28,7 @@
 //! | [`regions`], [`replicated`] | Hold the state and the versions of a global table. |
 //! | `responses` | Builds error responses. |
 //! | [`dedup`] | Deduplicates retried requests. |
-//! | [`split`] | Proposes and applies splits. |
+//! | [`split`] | Proposes splits, and waits for an expected leader. |
 //! | `writes` | Admits, evaluates and proposes writes. |
 //!
 //! ```text
@@ -55,20 +57,16 @@ pub use kv_api::counts;
 use kv_model::encoding::record;
 
 use self::collections::Collections;
-use self::command::ReplicaState;
-use self::dedup::DedupTable;
-use self::deletes::DeleteVersions;
-use self::entries::EntryQueue;
-use self::intents::{Intents, Resolutions};
-use self::latch::Latches;
+use self::leader::{Leader, PendingWrite, ReadIndexWaiter, Stage};
 use self::memory::RetainedMemory;
 use self::responses::{check_deadline, rejection, throttled};
-use crate::admission::{AdmissionState, Controller, WriteMemory};
+use crate::admission::{AdmissionState, Controller};
 use crate::api::{Consistency, Operation};
 use crate::consensus::RaftGroup;
 use crate::ids::GroupId;
+use crate::meta::records::GroupRecord;
 use crate::mutants::{Mutant, active};
-use crate::time::{Hlc, HlcTimestamp, Now, STALENESS_MAX_US};
+use crate::time::{HlcTimestamp, Now, STALENESS_MAX_US};
 use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
 mod apply;
@@ -77,6 +75,7 @@ mod batch;
 mod chain;
 pub mod collections;
 pub mod command;
+pub mod committed;
 pub mod consumers;
 pub mod dedup;
 mod definition;
@@ -86,6 +85,7 @@ mod entries;
 pub mod evaluate;
 pub mod intents;
 pub mod latch;
+mod leader;
 mod loading;
 mod logging;
 pub mod membership;
@@ -95,37 +95,13 @@ pub mod regions;
 pub mod replicated;
 mod responses;
 pub mod split;
+mod state;
 mod writes;
 
 pub use self::definition::TableDefinition;
 pub use self::effects::{Effect, Effects, ReadResult, ReplyTo};
 pub use self::entries::StoredEntry;
-
-/// The progress of a write at the leader.
-#[derive(Debug)]
-enum Stage {
-    Queued,
-    Evaluating,
-    Proposed { term: u64, reply: ForwardResponse },
-}
-
-/// A write that the leader has admitted and not yet responded to.
-#[derive(Debug)]
-struct PendingWrite {
-    forward: Forward,
-    to: ReplyTo,
-    stage: Stage,
-    /// The arrival time, in monotonic microseconds.
-    since: u64,
-    memory: WriteMemory,
-}
-
-/// A read or a response that must wait until ReadIndex has verified the leadership.
-#[derive(Debug)]
-enum ReadIndexWaiter {
-    Read(Forward, ReplyTo),
-    Reply(ForwardResponse, ReplyTo),
-}
+pub use self::state::PartitionState;
 
 /// An engine read in flight, by what the leader does with its result.
 #[derive(Debug)]
@@ -146,58 +122,41 @@ enum PendingRead {
     },
 }
 
-/// A ReadIndex request in flight, with the reads and responses that wait for it.
-#[derive(Debug)]
-struct PendingReadIndex {
-    waiters: Vec<ReadIndexWaiter>,
-    sent_at: u64,
-}
-
 /// One replica of a partition.
 #[derive(Debug)]
 pub struct Partition {
-    pub state: ReplicaState,
-    pub requests: DedupTable,
-    /// Whether this replica leads and has applied an entry of its own term.
-    serving: bool,
+    pub state: PartitionState,
+    leader: Leader,
+    /// The engine reads in flight. Followers serve reads too.
+    reading: BTreeMap<u64, PendingRead>,
     /// Increases with each change of role or range, which invalidates the reads in flight.
     generation: u64,
-    clock: Hlc,
-    latches: Latches,
-    writes: BTreeMap<RequestId, PendingWrite>,
-    batch: batch::WriteBatch,
-    /// The proposed writes, by log index and by position within the entry.
-    proposed: BTreeMap<(u64, u32), RequestId>,
-    /// Requests that wait for a leader to be ready, or for a split or leader transfer to finish.
-    waiting: Vec<(Forward, ReplyTo)>,
-    reading: BTreeMap<u64, PendingRead>,
-    read_index_queue: Vec<ReadIndexWaiter>,
-    read_index_sent: BTreeMap<u64, PendingReadIndex>,
-    confirmed: Vec<(u64, Vec<ReadIndexWaiter>)>,
-    entries: EntryQueue,
-    pub intents: Intents,
-    resolutions: Resolutions,
-    archive_requests: archive::ArchiveRequests,
-    deletes: DeleteVersions,
     /// The table's definition at metadata revision `defined_at`. `None` in a partition of a global
     /// index.
     definition: Option<Arc<TableDefinition>>,
     defined_at: u64,
-    splits: split::Splits,
+    /// The child of the latest split since the process started.
+    last_child: Option<GroupRecord>,
     admission: Arc<Controller>,
     memory: RetainedMemory,
     /// The large item collections, if the table has local indexes.
     pub collections: Collections,
-    /// The number of commands that were skipped at apply time. The reactor collects and resets this
-    /// counter and the following ones.
+    /// The reactor collects and resets these.
+    pub counters: Counters,
+}
+
+/// The numbers of notable requests and commands.
+#[derive(Debug, Default)]
+pub struct Counters {
+    /// Commands that were skipped at apply time.
     pub not_applied: u64,
-    /// The number of retries that the dedup table detected.
+    /// Retries that the dedup table detected.
     pub duplicates: u64,
-    /// The number of writes rejected because their deadline was in the past or too far ahead.
+    /// Writes that were rejected because their deadline was in the past or too far ahead.
     pub clock_skew_rejections: u64,
-    /// The number of writes throttled because the dedup table was full.
+    /// Writes that were throttled because the dedup table was full.
     pub dedup_table_full: u64,
-    /// The number of writes that were proposed behind another write to the same row.
+    /// Writes that were proposed behind another write to the same row.
     pub chained_writes: u64,
 }
 
@@ -221,63 +180,35 @@ pub(crate) fn encode_tombstone(timestamp: HlcTimestamp) -> Bytes {
 }
 
 impl Partition {
-    pub fn new(state: ReplicaState) -> Partition {
+    pub fn new(state: impl Into<PartitionState>) -> Partition {
         Partition {
-            state,
-            requests: DedupTable::default(),
-            serving: false,
-            generation: 0,
-            clock: Hlc::default(),
-            latches: Latches::default(),
-            writes: BTreeMap::new(),
-            batch: batch::WriteBatch::default(),
-            proposed: BTreeMap::new(),
-            waiting: Vec::new(),
+            state: state.into(),
+            leader: Leader::default(),
             reading: BTreeMap::new(),
-            read_index_queue: Vec::new(),
-            read_index_sent: BTreeMap::new(),
-            confirmed: Vec::new(),
-            entries: EntryQueue::default(),
-            intents: Intents::default(),
-            resolutions: Resolutions::default(),
-            archive_requests: BTreeMap::new(),
-            deletes: DeleteVersions::default(),
+            generation: 0,
             definition: None,
             defined_at: 0,
-            splits: split::Splits::default(),
+            last_child: None,
             admission: Arc::default(),
             memory: RetainedMemory::default(),
             collections: Collections::default(),
-            not_applied: 0,
-            duplicates: 0,
-            clock_skew_rejections: 0,
-            dedup_table_full: 0,
-            chained_writes: 0,
+            counters: Counters::default(),
         }
     }
 
     /// Returns whether this replica leads and has applied an entry of its own term.
     pub fn is_serving(&self) -> bool {
-        self.serving
+        self.leader.serving
     }
 
     /// Returns the number of in-flight requests.
     pub fn in_flight(&self) -> usize {
-        self.writes.len()
-            + self.waiting.len()
-            + self.reading.len()
-            + self.read_index_queue.len()
-            + self.entries.len()
-            + self.resolutions.len()
-            + self.archive_requests.len()
+        self.leader.in_flight() + self.reading.len()
     }
 
     /// Returns whether no request is in flight and no timer is running.
     pub fn is_idle(&self) -> bool {
-        self.in_flight() == 0
-            && self.read_index_sent.is_empty()
-            && self.confirmed.is_empty()
-            && self.splits.leader_wait_until == 0
+        self.reading.is_empty() && self.leader.is_idle()
     }
 
     /// Updates the table definition to that of metadata revision `revision`.
@@ -351,7 +282,7 @@ impl Partition {
         if self.waits_to_lead(group, admission_state, now)
             || self.waits_for_successor(group, admission_state, now)
         {
-            self.waiting.push((forward, to));
+            self.leader.waiting.push((forward, to));
             return;
         }
         if !group.may_propose() || admission_state.clock_ahead {
@@ -360,8 +291,8 @@ impl Partition {
         if let Err(throttle) = self.admission.admit_to_partition(self.in_flight()) {
             return fx.reply(to, throttled(&forward, throttle));
         }
-        if !self.serving && !active(Mutant::EvaluatesBeforeOwnTerm) {
-            self.waiting.push((forward, to));
+        if !self.leader.serving && !active(Mutant::EvaluatesBeforeOwnTerm) {
+            self.leader.waiting.push((forward, to));
             return;
         }
         match forward.operation {
@@ -372,7 +303,7 @@ impl Partition {
                 | Operation::Finish(_)
                 | Operation::Archive(_),
             ) if self.is_splitting() => {
-                self.waiting.push((forward, to));
+                self.leader.waiting.push((forward, to));
             }
             Some(Operation::Write(_) | Operation::Prepare(_)) => {
                 self.on_write(forward, to, admission_state, now, fx)
@@ -382,7 +313,8 @@ impl Partition {
             Some(Operation::Entries(_)) => self.on_entries(forward, to, admission_state, now, fx),
             _ if self.lease_until(group) > now.mono_us => self.read(forward, to, true, fx),
             _ => self
-                .read_index_queue
+                .leader
+                .read_index
                 .push(ReadIndexWaiter::Read(forward, to)),
         }
     }
@@ -403,7 +335,7 @@ impl Partition {
             Some(Operation::Archive(request)) => return request.group == self.state.group,
             None => false,
         };
-        range && forward.range_version == self.state.range_version && !self.is_emptied()
+        range && forward.range_version == self.state.range_version && !self.state.is_emptied()
     }
 
     fn reject_misrouted(
@@ -429,7 +361,7 @@ impl Partition {
     /// Returns whether the engine read `read` must return raw records, because it evaluates a
     /// write.
     pub fn wants_record(&self, read: u64) -> bool {
-        self.entries.is_read(read)
+        self.leader.entries.is_read(read)
             || matches!(self.reading.get(&read), Some(PendingRead::Evaluate { .. }))
     }
 
@@ -443,7 +375,7 @@ impl Partition {
         now: Now,
         fx: &mut Effects,
     ) {
-        if self.entries.is_read(read) {
+        if self.leader.entries.is_read(read) {
             let found = match result {
                 ReadResult::Records(records) => Ok(records),
                 ReadResult::Failed(message) | ReadResult::Invalid(message) => Err(message),
@@ -455,7 +387,7 @@ impl Partition {
         }
         match self.reading.remove(&read) {
             Some(PendingRead::Evaluate { id, generation }) => {
-                self.batch.records.push((id, generation, result));
+                self.leader.batch.records.push((id, generation, result));
             }
             Some(PendingRead::Leased {
                 forward,
@@ -467,7 +399,8 @@ impl Partition {
                 if generation == self.generation && held {
                     fx.reply(to, self.read_reply(&forward, result));
                 } else if generation == self.generation {
-                    self.read_index_queue
+                    self.leader
+                        .read_index
                         .push(ReadIndexWaiter::Read(forward, to));
                 } else {
                     self.reject_outdated_read(group, &forward, to, fx);
@@ -491,12 +424,16 @@ impl Partition {
     /// Advances the HLC to the latest applied timestamp, so that time continues from there if this
     /// replica becomes the leader.
     pub fn observe_applied_time(&mut self, now: Now) {
-        self.clock.observe(HlcTimestamp(self.state.timestamp), now);
+        self.leader
+            .clock
+            .observe(HlcTimestamp(self.state.timestamp), now);
     }
 
     /// Returns a new HLC timestamp, greater than all earlier ones of this partition.
     fn next_timestamp(&mut self, now: Now) -> HlcTimestamp {
-        self.clock.tick(HlcTimestamp(self.state.timestamp), now)
+        self.leader
+            .clock
+            .tick(HlcTimestamp(self.state.timestamp), now)
     }
 
     // ---- role ----
@@ -508,16 +445,16 @@ impl Partition {
             return;
         }
         self.generation += 1;
-        self.serving = false;
+        self.leader.serving = false;
         let leader = group.leader().map_or(0, |(_, node)| node.0);
         let error_reply = |forward: &Forward, why| ForwardResponse {
             leader,
             ..rejection(forward, why, "")
         };
-        for (_, writing) in std::mem::take(&mut self.writes) {
+        for writing in self.leader.take_writes() {
             let uncertain = matches!(writing.stage, Stage::Proposed { .. });
             if active(Mutant::CommitsDeposedCommand) && matches!(writing.stage, Stage::Evaluating) {
-                self.writes.insert(writing.forward.id, writing);
+                self.leader.writes.insert(writing.forward.id, writing);
                 continue;
             }
             let why = if uncertain {
@@ -527,36 +464,22 @@ impl Partition {
             };
             fx.reply(writing.to, error_reply(&writing.forward, why));
         }
-        self.proposed.clear();
-        self.latches.clear();
-        self.splits.proposed = None;
+        self.leader.proposed_split = None;
         self.fail_entries(leader, fx);
         self.fail_resolutions(leader, fx);
         self.fail_archive_requests(leader, fx);
         if leader > 0 {
-            self.splits.leader_wait_until = 0;
+            self.leader.wait_until = 0;
         }
-        let waiting = match self.splits.leader_wait_until {
-            0 => std::mem::take(&mut self.waiting),
+        let waiting = match self.leader.wait_until {
+            0 => std::mem::take(&mut self.leader.waiting),
             _ => Vec::new(),
         };
         for (forward, to) in waiting {
             fx.reply(to, error_reply(&forward, Rejection::NotLeader));
         }
-        let waiters = std::mem::take(&mut self.read_index_queue)
-            .into_iter()
-            .chain(
-                std::mem::take(&mut self.read_index_sent)
-                    .into_values()
-                    .flat_map(|c| c.waiters),
-            )
-            .chain(
-                std::mem::take(&mut self.confirmed)
-                    .into_iter()
-                    .flat_map(|(_, waiters)| waiters),
-            );
-        for waiters in waiters {
-            match waiters {
+        for waiter in self.leader.read_index.take_all() {
+            match waiter {
                 ReadIndexWaiter::Read(forward, to) => {
                     fx.reply(to, error_reply(&forward, Rejection::NotLeader))
                 }
@@ -574,21 +497,20 @@ impl Partition {
     /// Takes the waiting requests once the leader can serve them. During a leader transfer, they
     /// keep waiting for the next leader.
     pub fn take_waiting(&mut self, group: &RaftGroup) -> Vec<(Forward, ReplyTo)> {
-        if self.serving && !self.is_splitting() && !group.is_transferring_leader() {
-            std::mem::take(&mut self.waiting)
+        if self.leader.serving && !self.is_splitting() && !group.is_transferring_leader() {
+            std::mem::take(&mut self.leader.waiting)
         } else {
             Vec::new()
         }
     }
 
     /// Replaces the state after a snapshot was installed.
-    pub fn restore(&mut self, state: ReplicaState, requests: DedupTable, intents: Intents) {
+    pub fn restore(&mut self, state: PartitionState) {
         self.generation += 1;
         self.state = state;
-        self.requests = requests;
-        self.intents = intents;
-        self.splits = split::Splits::default();
-        self.serving = false;
+        self.last_child = None;
+        (self.leader.proposed_split, self.leader.wait_until) = (None, 0);
+        self.leader.serving = false;
         self.charge_retained_memory();
     }
 

@@ -1,16 +1,11 @@
 //! Serves reads at a replica: eventual reads, lease reads and ReadIndex reads.
 
 use super::responses::rejection;
-use super::{
-    Effects, Partition, PendingRead, PendingReadIndex, ReadIndexWaiter, ReadResult, ReplyTo,
-};
-use crate::api::{Get, GetResponse, Operation, Response, RowsResponse};
+use super::{Effects, Partition, PendingRead, ReadIndexWaiter, ReadResult, ReplyTo};
+use crate::api::{Get, GetResponse, Operation, Response, RowsResponse, WriteResponse};
 use crate::consensus::RaftGroup;
 use crate::time::Now;
 use crate::wire::{Forward, ForwardResponse, Rejection};
-
-/// The time after which a ReadIndex request without a response is retried, in microseconds.
-const READ_INDEX_RETRY_US: u64 = 300_000;
 
 impl Partition {
     /// Starts a read, unless it must wait for an intent. If `leased` is set, the lease is checked
@@ -29,10 +24,8 @@ impl Partition {
         leased: bool,
         fx: &mut Effects,
     ) {
-        let Some(operation) = forward.operation.clone() else {
-            return;
-        };
-        let id = fx.read(operation);
+        let operation = forward.operation.clone();
+        let id = fx.read(operation.expect("`on_request` rejects a request without an operation"));
         let generation = self.generation;
         let reading = if leased {
             PendingRead::Leased {
@@ -53,7 +46,7 @@ impl Partition {
     pub(super) fn read_reply(&self, forward: &Forward, result: ReadResult) -> ForwardResponse {
         match result {
             ReadResult::Response(Response::Rows(rows)) => {
-                let log = Some(self.change_log_state());
+                let log = Some(self.state.change_log_state());
                 self.response(forward, Response::Rows(RowsResponse { log, ..rows }))
             }
             ReadResult::Response(Response::Get(got)) => {
@@ -78,7 +71,7 @@ impl Partition {
     fn versioned(&self, get: &Get, got: GetResponse) -> GetResponse {
         let version = match got.version {
             // An absent item has no version of its own.
-            0 => self.deletes.version_of(&get.row),
+            0 => self.leader.deletes.version_of(&get.row),
             own => own,
         };
         GetResponse {
@@ -98,55 +91,39 @@ impl Partition {
         }
     }
 
+    /// Builds the response to a request that returns no data, once its command is processed.
+    pub(super) fn empty_response(&self, forward: &Forward, is_applied: bool) -> ForwardResponse {
+        if is_applied {
+            self.response(forward, Response::Write(WriteResponse::default()))
+        } else {
+            rejection(forward, Rejection::NotApplied, "")
+        }
+    }
+
     /// Sends one ReadIndex request for all reads and responses that need one, including those whose
     /// request timed out. Called once per reactor step.
     pub fn send_read_index(&mut self, group: &mut RaftGroup, now: Now, fx: &mut Effects) {
-        if !self.serving || !group.is_leader() {
+        if !self.leader.serving || !group.is_leader() {
             return;
         }
-        let timed_out: Vec<u64> = self
-            .read_index_sent
-            .iter()
-            .filter(|(_, c)| now.mono_us > c.sent_at + READ_INDEX_RETRY_US)
-            .map(|(context, _)| *context)
-            .collect();
-        for context in timed_out {
-            if let Some(read_index_sent) = self.read_index_sent.remove(&context) {
-                self.read_index_queue.extend(read_index_sent.waiters);
-            }
+        let context = fx.next_read + 1;
+        if self.leader.read_index.send(context, now) {
+            fx.next_read = context;
+            group.read_index(context);
         }
-        if self.read_index_queue.is_empty() {
-            return;
-        }
-        fx.next_read += 1;
-        let context = fx.next_read;
-        self.read_index_sent.insert(
-            context,
-            PendingReadIndex {
-                waiters: std::mem::take(&mut self.read_index_queue),
-                sent_at: now.mono_us,
-            },
-        );
-        group.read_index(context);
     }
 
     /// Handles the completion of ReadIndex request `context`. Its reads can be served once `index`
     /// is applied.
     pub fn on_read_index(&mut self, context: u64, index: u64, fx: &mut Effects) {
-        if let Some(read_index_sent) = self.read_index_sent.remove(&context) {
-            self.confirmed.push((index, read_index_sent.waiters));
+        if self.leader.read_index.confirm(context, index) {
             self.serve_read_index(fx);
         }
     }
 
     pub(super) fn serve_read_index(&mut self, fx: &mut Effects) {
-        let applied = self.state.applied_index;
-        let (ready, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.confirmed)
-            .into_iter()
-            .partition(|(index, _)| *index <= applied);
-        self.confirmed = rest;
-        for waiters in ready.into_iter().flat_map(|(_, waiters)| waiters) {
-            match waiters {
+        for waiter in self.leader.read_index.take_ready(self.state.applied_index) {
+            match waiter {
                 ReadIndexWaiter::Reply(reply, to) => fx.reply(to, reply),
                 ReadIndexWaiter::Read(forward, to) if self.holds(&forward) => {
                     self.read(forward, to, false, fx)

@@ -153,7 +153,8 @@ impl ReplicaState {
     /// Returns the clock up to which tombstones may be purged.
     pub fn purge_bound(&self) -> u64 {
         if active(Mutant::PurgesByAge) {
-            self.timestamp.saturating_sub(1_000 << 16)
+            self.timestamp
+                .saturating_sub(HlcTimestamp::from_wall(1_000).0)
         } else {
             self.regions.as_ref().map_or(0, |regions| regions.horizon)
         }
@@ -183,16 +184,13 @@ impl ReplicaState {
         self.regions.as_mut()?.tombstone_bytes /= 2;
         self.regions.clone()
     }
-}
 
-impl Partition {
     pub(super) fn apply_region_update(&mut self, update: RegionUpdate) {
-        let state = &mut self.state;
-        let now_ms = HlcTimestamp(state.timestamp).wall_ms();
-        if let Some(next) = update.epoch.filter(|next| state.can_adopt(next)) {
-            state.regions.get_or_insert_default().adopt(next, now_ms);
+        let now_ms = HlcTimestamp(self.timestamp).wall_ms();
+        if let Some(next) = update.epoch.filter(|next| self.can_adopt(next)) {
+            self.regions.get_or_insert_default().adopt(next, now_ms);
         }
-        let Some(regions) = &mut state.regions else {
+        let Some(regions) = &mut self.regions else {
             return;
         };
         if update.horizon > regions.horizon {
@@ -200,16 +198,18 @@ impl Partition {
         }
         regions.purged_to = regions.purged_to.max(update.purged_to);
         for progress in update.peers {
-            regions.advance(progress, &state.end, now_ms);
+            regions.advance(progress, &self.end, now_ms);
         }
         for moved in update.checkpoints {
-            let feed = state.consumers.iter_mut().find(|c| c.id == moved.id);
+            let feed = self.consumers.iter_mut().find(|c| c.id == moved.id);
             if let Some(feed) = feed.filter(|feed| moved.checkpoint > feed.checkpoint) {
                 (feed.checkpoint, feed.logged_bytes) = (moved.checkpoint, moved.logged_bytes);
             }
         }
     }
+}
 
+impl Partition {
     /// Whether every local write must be logged, because a feed exists or is about to.
     pub(super) fn feeds_regions(&self) -> bool {
         let mut consumers = self.state.consumers.iter();

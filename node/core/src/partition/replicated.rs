@@ -20,7 +20,7 @@ use kv_model::encoding::{Error as EncodingError, item};
 use prost::Message;
 
 use super::Partition;
-use super::command::{Command, CommandKind, RowWrite};
+use super::command::{Cause, Command, CommandKind, RowWrite};
 use super::counts::Count;
 use super::logging::Needed;
 use super::regions::RegionState;
@@ -30,11 +30,6 @@ use crate::api::{Response, WriteResponse};
 use crate::mutants::{Mutant, active};
 use crate::time::HlcTimestamp;
 use crate::wire::{Forward, ForwardResponse, Rejection};
-
-/// The [`RowWrite::cause`] of a version from another region.
-pub const REPLICATED: u32 = 2;
-/// The [`RowWrite::cause`] of a tombstone's removal. It never appears in the change log.
-const PURGED: u32 = 3;
 
 /// What a replicated write has found. It is returned in [`WriteResponse::attributes`].
 #[derive(Clone, PartialEq, Message)]
@@ -120,7 +115,7 @@ fn wins(incoming: &Record<'_>, stored: Option<&Record<'_>>, horizon: u64) -> boo
 impl RowWrite {
     /// Whether replication made the write. Such a write has the same effect if it is repeated.
     pub(super) fn is_from_replication(&self) -> bool {
-        matches!(self.cause, REPLICATED | PURGED)
+        matches!(self.cause(), Cause::Replication | Cause::Purge)
     }
 }
 
@@ -148,21 +143,6 @@ impl Partition {
             // The state is temporary, so the gateway retries.
             None => rejection(forward, Rejection::NotApplied, ""),
         })
-    }
-
-    /// Whether a command may be applied. The epoch may have changed since it was evaluated.
-    pub(super) fn admits_origin(&self, kind: Option<&CommandKind>) -> bool {
-        let Some(regions) = &self.state.regions else {
-            return true;
-        };
-        match kind {
-            Some(CommandKind::Write(write)) if write.cause == PURGED => true,
-            Some(CommandKind::Write(write)) if write.cause == REPLICATED => {
-                regions.peer(write.sender).is_some()
-            }
-            Some(CommandKind::Write(_) | CommandKind::Prepare(_)) => !regions.read_only,
-            _ => true,
-        }
     }
 
     /// Returns the record that a local write leaves, or `None` if it removes the row. In a global
@@ -193,35 +173,6 @@ impl Partition {
         Some(versioned_record(timestamp.0, &vector, item))
     }
 
-    /// Completes a write to a global table as it is applied at `timestamp`. Returns the record if
-    /// it is a tombstone.
-    ///
-    /// A local write gets a version of at least `timestamp`, so that it is above every resolved
-    /// timestamp. That changes only a transaction's write, which was evaluated earlier, and a write
-    /// that was evaluated before the table became global.
-    pub(super) fn apply_version(&mut self, write: &mut RowWrite, timestamp: u64) -> Option<Bytes> {
-        let regions = self.state.regions.as_mut()?;
-        if write.cause == PURGED {
-            regions.last_purged = regions.last_purged.max(write.purged_clock);
-            return None;
-        }
-        if write.cause != REPLICATED {
-            let member = regions.member;
-            let clock = timestamp;
-            write.record = Some(raised(write.record.take(), Version { clock, member }));
-        }
-        let record = Record::parse(write.record.as_ref()?).ok()?;
-        let bytes = regions.tombstone_bytes + tombstone_bytes(&write.row, Some(&record));
-        regions.tombstone_bytes = bytes.saturating_sub(write.old_tombstone_bytes);
-        if !record.tombstone {
-            return None;
-        }
-        // A repair can write a tombstone below the horizon, which needs another purge.
-        let clock = record.version().clock.max(regions.horizon + 1);
-        regions.last_tombstone = regions.last_tombstone.max(clock);
-        write.record.clone()
-    }
-
     /// Evaluates a write of replication. The error is the response if there is nothing to propose,
     /// which is a success if the row already has a greater version.
     pub(super) fn evaluate_replicate(
@@ -236,7 +187,17 @@ impl Partition {
         let unreadable = |e: EncodingError| rejection(forward, Rejection::Storage, e.to_string());
         let regions = self.state.regions.as_deref();
         let (write, findings) = match (&replicate.record, regions) {
-            (None, _) => (self.purge(row, stored.as_ref()), Findings::default()),
+            (None, _) => {
+                let stored = stored
+                    .as_deref()
+                    .map(Record::parse)
+                    .transpose()
+                    .map_err(unreadable)?;
+                (
+                    stored.and_then(|it| self.purge(row, &it)),
+                    Findings::default(),
+                )
+            }
             (Some(record), Some(regions)) if regions.peer(replicate.sender).is_some() => {
                 // The sender's horizon is below any tombstone that it has not seen.
                 let is_repair = replicate.repair_horizon > 0;
@@ -277,12 +238,11 @@ impl Partition {
         Ok((command, reply))
     }
 
-    fn purge(&self, row: &Bytes, stored: Option<&Bytes>) -> Option<RowWrite> {
-        let stored = Record::parse(stored?).ok()?;
+    fn purge(&self, row: &Bytes, stored: &Record<'_>) -> Option<RowWrite> {
         let clock = stored.version().clock;
         (stored.tombstone && clock <= self.state.purge_bound()).then(|| RowWrite {
             row: row.clone(),
-            cause: PURGED,
+            cause: Cause::Purge.into(),
             unlogged: true,
             purged_clock: clock,
             ..Default::default()
@@ -344,7 +304,7 @@ impl Partition {
                 .filter(|_| old.is_some() && needed == Needed::OldAndNew)
                 .cloned(),
             entries,
-            cause: REPLICATED,
+            cause: Cause::Replication.into(),
             counts,
             unlogged: needed == Needed::Nothing,
             sender: replicate.sender,
@@ -356,21 +316,21 @@ impl Partition {
 }
 
 /// Returns `record` with a vector that covers `version`. A missing record becomes a tombstone.
-fn raised(record: Option<Bytes>, version: Version) -> Bytes {
-    let parsed = record.as_deref().and_then(|r| Record::parse(r).ok());
+pub(super) fn raised(record: Option<Bytes>, version: Version) -> Result<Bytes, EncodingError> {
+    let parsed = record.as_deref().map(Record::parse).transpose()?;
     let mut vector = match &parsed {
         Some(parsed) if !parsed.vector.is_empty() => parsed.version_vector(),
         _ => VersionVector::default(),
     };
     if let Some(record) = record.as_ref().filter(|_| vector.covers(version)) {
-        return record.clone();
+        return Ok(record.clone());
     }
     vector.raise(version);
     let clock = parsed.map_or(version.clock, |parsed| parsed.clock);
-    match parsed {
+    Ok(match parsed {
         Some(parsed) => encode(clock, &vector, parsed.tombstone, parsed.payload),
         None => versioned_record(clock, &vector, None),
-    }
+    })
 }
 
 #[cfg(test)]
@@ -437,7 +397,7 @@ mod tests {
             clock: 2_000,
             member: 3,
         };
-        let record = raised(Some(expiry(1_000, 3)), version);
+        let record = raised(Some(expiry(1_000, 3)), version).unwrap();
         assert_eq!(parse(&record).version(), version);
         assert_eq!(parse(&record).expired_version(), Some(EXPIRED));
     }
@@ -463,24 +423,5 @@ mod tests {
         let record = merged.unwrap().0.unwrap().record.unwrap();
         assert_eq!(parse(&record).clock, 5);
         assert_eq!(parse(&record).version(), parse(&incoming).version());
-    }
-
-    #[test]
-    fn a_transaction_keeps_its_commit_timestamp_and_gets_a_later_version() {
-        let (prepared, committed, applied) = (10, 20, 30);
-        let mut before = vector(prepared, 0);
-        before.raise(Version {
-            clock: 7,
-            member: 2,
-        });
-        let mut write = RowWrite {
-            record: Some(versioned_record(committed, &before, Some(&b"item"[..]))),
-            ..Default::default()
-        };
-        assert_eq!(global_partition().apply_version(&mut write, applied), None);
-        let record = write.record.unwrap();
-        let record = parse(&record);
-        assert_eq!((record.clock, record.version().clock), (committed, applied));
-        assert!(record.version_vector().covers(vector(7, 2).version()));
     }
 }

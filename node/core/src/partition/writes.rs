@@ -6,12 +6,12 @@
 //! ```
 
 use bytes::Bytes;
-use kv_model::encoding::record;
+use kv_model::encoding::{item, record};
 use prost::Message;
 
 use super::batch::Proposal;
 use super::chain::{chainable, record_after};
-use super::command::{Command, CommandKind, Outcome, RowChange, RowWrite};
+use super::command::{Cause, Command, CommandKind, Outcome, RowChange, RowWrite};
 use super::counts::Count;
 use super::dedup::Known;
 use super::intents::ATTEMPT_TIMEOUT_MS;
@@ -60,15 +60,15 @@ impl Partition {
     ) {
         let id = forward.id;
         let time = self.next_timestamp(now);
-        if let Some(known) = self.requests.get(&id, time) {
+        if let Some(known) = self.state.requests().get(&id, time) {
             let reply = match known {
                 Known::Applied(outcome) => self.original_response(&forward, outcome.clone()),
                 Known::BelowFloor => rejection(&forward, Rejection::BelowFloor, ""),
             };
-            self.duplicates += 1;
+            self.counters.duplicates += 1;
             return fx.reply(to, reply);
         }
-        if let Some(writing) = self.writes.get_mut(&id) {
+        if let Some(writing) = self.leader.writes.get_mut(&id) {
             // This is a retry of an in-flight request. The latest attempt gets the response. A
             // rejection must then be replicated, as for any attempt after the first.
             if to.attempt >= writing.to.attempt {
@@ -77,7 +77,7 @@ impl Partition {
             return;
         }
         if let Some(reply) = check_deadline(&forward, time) {
-            self.clock_skew_rejections += 1;
+            self.counters.clock_skew_rejections += 1;
             return fx.reply(to, reply);
         }
         // The metadata of this node may be behind that of the client's node.
@@ -88,24 +88,28 @@ impl Partition {
         {
             return fx.reply(to, rejection(&forward, Rejection::NotLeader, ""));
         }
-        let Some(write) = forward.operation.as_ref().and_then(Operation::write) else {
-            return;
-        };
+        let write = forward.operation.as_ref().and_then(Operation::write);
+        let write = write.expect("`on_request` has matched the operation");
         let row = write.row.clone();
         let prepares = matches!(forward.operation, Some(Operation::Prepare(_)));
         let ids_max = admission_state.dedup_entries_max;
         let is_dedup_table_full = if is_retry_at_floor(&forward) {
-            self.requests.has_too_many_ids(time, ids_max)
+            self.state.requests().has_too_many_ids(time, ids_max)
         } else {
-            self.requests.is_full(time, ids_max)
+            self.state.requests().is_full(time, ids_max)
         };
         let load = WriteLoad {
             bytes: write.encoded_len(),
             frees_space: self.frees_space(&forward),
-            row_queue: self.latches.queue_len(&row),
+            row_queue: self.leader.latches.queue_len(&row),
             index_backlog: self.backlog(),
             is_dedup_table_full,
-            intents: prepares.then(|| (self.intents.len(), self.intents.bytes().total())),
+            intents: prepares.then(|| {
+                (
+                    self.state.intents().len(),
+                    self.state.intents().bytes().total(),
+                )
+            }),
         };
         if matches!(write.action, Some(Action::Replicate(_)))
             && !self
@@ -118,7 +122,7 @@ impl Partition {
         let memory = match self.admission.admit_write(admission_state, load) {
             Ok(memory) => memory,
             Err(throttle) => {
-                self.dedup_table_full += u64::from(throttle == Throttle::DedupTable);
+                self.counters.dedup_table_full += u64::from(throttle == Throttle::DedupTable);
                 return fx.reply(to, throttled(&forward, throttle));
             }
         };
@@ -129,8 +133,8 @@ impl Partition {
             since: now.mono_us,
             memory,
         };
-        self.writes.insert(id, writing);
-        if self.latches.acquire(&row, id) {
+        self.leader.writes.insert(id, writing);
+        if self.leader.latches.acquire(&row, id) {
             self.start(id, fx);
         }
     }
@@ -140,38 +144,21 @@ impl Partition {
     fn frees_space(&self, forward: &Forward) -> bool {
         let is_purge =
             matches!(write_action(forward), Some(Action::Replicate(r)) if r.record.is_none());
-        is_purge || expires(forward) && !self.is_logged()
+        is_purge || expires(forward) && !self.state.is_logged()
     }
 
     /// Reads the current record for a write that holds its row's latch.
     pub(super) fn start(&mut self, id: RequestId, fx: &mut Effects) {
-        let writing = self.writes.get(&id);
-        let write = writing.and_then(|writing| writing.forward.operation.as_ref()?.write());
-        let Some(row) = write.map(|write| write.row.clone()) else {
-            return;
-        };
+        let write = self.leader.writes[&id].write();
+        let (table, row) = (write.table, write.row.clone());
         let passes = active(Mutant::ReplicatesPastIntent)
-            && matches!(
-                write.and_then(|w| w.action.as_ref()),
-                Some(Action::Replicate(_))
-            );
+            && matches!(write.action, Some(Action::Replicate(_)));
         if !passes && self.block_write(id, &row, fx) {
             return;
         }
-        let Some(writing) = self.writes.get_mut(&id) else {
-            return;
-        };
-        writing.stage = Stage::Evaluating;
-        let Some(write) = writing
-            .forward
-            .operation
-            .as_ref()
-            .and_then(Operation::write)
-        else {
-            return;
-        };
+        self.leader.write_mut(id).stage = Stage::Evaluating;
         let read = fx.read(Operation::Get(Get {
-            table: write.table,
+            table,
             row,
             ..Default::default()
         }));
@@ -197,13 +184,8 @@ impl Partition {
             return self.defer_write(id, fx);
         }
         let timestamp = self.next_timestamp(now);
-        let Some(writing) = self.writes.get(&id) else {
-            return;
-        };
-        let forward = &writing.forward;
-        let Some(write) = forward.operation.as_ref().and_then(Operation::write) else {
-            return;
-        };
+        let writing = &self.leader.writes[&id];
+        let (forward, write) = (&writing.forward, writing.write());
         let decided = match result {
             ReadResult::Record(old) => {
                 self.evaluate_write(forward, write, old, group.term(), timestamp)
@@ -243,9 +225,7 @@ impl Partition {
         fx: &mut Effects,
     ) {
         let timestamp = self.next_timestamp(now);
-        let Some(writing) = self.writes.get(&id) else {
-            return;
-        };
+        let writing = &self.leader.writes[&id];
         if !depends_on_read(&reply) {
             self.finish(id, &row, reply, fx);
         } else if writing.forward.attempt > 0 {
@@ -255,7 +235,8 @@ impl Partition {
         } else if self.lease_until(group) > now.mono_us {
             self.finish(id, &row, reply, fx);
         } else {
-            self.read_index_queue
+            self.leader
+                .read_index
                 .push(ReadIndexWaiter::Reply(reply, writing.to));
             self.release(id, &row, fx);
         }
@@ -273,7 +254,7 @@ impl Partition {
         let timestamp = HlcTimestamp(command.timestamp);
         let lacks_memory = || {
             let is_limited =
-                self.has_backpressure(now) || self.requests.is_full(timestamp, usize::MAX);
+                self.has_backpressure(now) || self.state.requests().is_full(timestamp, usize::MAX);
             (self.admission).refuses_large_outcome(command.outcome_len(), is_limited)
         };
         if !is_retry_at_floor(forward) || !lacks_memory() {
@@ -316,6 +297,9 @@ impl Partition {
                 item,
                 ..rejection(forward, Rejection::ConditionFailed, "")
             },
+            other if payload.is_some_and(|old| item::decode(old.payload).is_err()) => {
+                rejection(forward, Rejection::Storage, other.to_string())
+            }
             other => rejection(forward, Rejection::Validation, other.to_string()),
         })?;
         let grows = mutation.new_size > mutation.old_size;
@@ -367,7 +351,7 @@ impl Partition {
             _ => None,
         };
         let is_read =
-            self.is_logged() || self.definition.as_ref().is_some_and(|d| d.has_consumers());
+            self.state.is_logged() || self.definition.as_ref().is_some_and(|d| d.has_consumers());
         let needed = match (attempt, is_read) {
             // More consumers may be registered before the intent is resolved. Only the first
             // consumer waits for existing intents.
@@ -393,7 +377,12 @@ impl Partition {
             .encode_to_vec()
             .into(),
             entries,
-            cause: u32::from(is_expiry),
+            cause: if is_expiry {
+                Cause::Expiry
+            } else {
+                Cause::Client
+            }
+            .into(),
             counts,
             unlogged: needed == Needed::Nothing,
             old_tombstone_bytes,
@@ -415,7 +404,7 @@ impl Partition {
                         attempt: attempt.clone(),
                         write: (!checks).then_some(write),
                         id: Some(forward.id),
-                        expires_at: timestamp.0 + (ATTEMPT_TIMEOUT_MS << 16),
+                        expires_at: timestamp.plus_ms(ATTEMPT_TIMEOUT_MS).0,
                         lacks_old: lacks_old && !checks,
                         prepared_at: timestamp.0,
                     },
@@ -496,7 +485,7 @@ impl Partition {
         fx: &mut Effects,
     ) -> Option<Proposal> {
         let has_backpressure = self.has_backpressure(now);
-        let writing = self.writes.get_mut(&id)?;
+        let writing = self.leader.write_mut(id);
         let entry = command.encode_entry();
         let outcome_bytes = command.outcome_len();
         let intent_bytes = match command.kind {
@@ -534,16 +523,15 @@ impl Partition {
         fx: &mut Effects,
     ) {
         let Proposal { id, row, reply, .. } = proposal;
-        let Some(writing) = self.writes.get_mut(&id) else {
-            return;
-        };
+        let is_waiting = self.leader.wait_until > 0;
+        let writing = self.leader.write_mut(id);
         match proposed {
             Some((index, term)) => {
                 if active(Mutant::AcknowledgesBeforeMajority) {
                     fx.reply(writing.to, reply.clone());
                 }
-                self.proposed.insert((index, ordinal), id);
                 writing.stage = Stage::Proposed { term, reply };
+                self.leader.proposed.insert((index, ordinal), id);
             }
             None if group.may_propose() => {
                 let throttle = self.admission.reject(Throttle::ReplicationBacklog);
@@ -552,9 +540,7 @@ impl Partition {
             }
             // A leader proposes nothing during a leader transfer. Hold the write until the next
             // leader is known.
-            None if group.is_transferring_leader() && self.splits.leader_wait_until > 0 => {
-                self.defer_write(id, fx)
-            }
+            None if group.is_transferring_leader() && is_waiting => self.defer_write(id, fx),
             None => {
                 let leader = group.leader().filter(|_| !group.is_leader());
                 let reply = ForwardResponse {
@@ -595,19 +581,27 @@ impl Partition {
 
     /// Rebuilds the original response of a request from its stored outcome.
     pub(super) fn original_response(&self, forward: &Forward, outcome: Bytes) -> ForwardResponse {
-        let Outcome {
-            written,
-            rejection: why,
-            message,
-            item,
-        } = Outcome::decode(outcome).unwrap_or_default();
-        match written {
-            Some(written) => self.response(forward, Response::Write(written)),
-            None => ForwardResponse {
+        match Outcome::decode(outcome) {
+            Ok(Outcome {
+                written: Some(written),
+                ..
+            }) => self.response(forward, Response::Write(written)),
+            Ok(Outcome {
+                rejection: why @ Some(_),
+                message,
+                item,
+                ..
+            }) => ForwardResponse {
                 rejection: why,
                 item,
                 ..rejection(forward, Rejection::Validation, message)
             },
+            // The request may have changed the item, so no definite error would be true.
+            _ => rejection(
+                forward,
+                Rejection::Uncertain,
+                "cannot decode the stored outcome of the request",
+            ),
         }
     }
 
@@ -618,15 +612,13 @@ impl Partition {
         reply: ForwardResponse,
         fx: &mut Effects,
     ) {
-        if let Some(writing) = self.writes.get(&id) {
-            fx.reply(writing.to, reply);
-        }
+        fx.reply(self.leader.writes[&id].to, reply);
         self.release(id, row, fx);
     }
 
     pub(super) fn release(&mut self, id: RequestId, row: &Bytes, fx: &mut Effects) {
-        self.writes.remove(&id);
-        if let Some(next) = self.latches.release(row) {
+        self.leader.writes.remove(&id);
+        if let Some(next) = self.leader.latches.release(row) {
             self.start(next, fx);
         }
     }

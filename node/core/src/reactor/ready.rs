@@ -6,10 +6,11 @@ use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::Reactor;
 use crate::consensus::{RaftGroup, Ready};
-use crate::context::io::{AppliedRows, Output};
+use crate::context::io::{AppliedRows, Fatal, Output};
 use crate::context::replicas::{Replica, StateMachine};
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
+use crate::partition::committed::{self, Unapplied};
 use crate::partition::{Effects, Partition};
 use crate::replica::flush::truncate;
 use crate::replica::membership::continue_move;
@@ -173,7 +174,6 @@ impl Reactor {
         self.cx.counts.applied += committed.len() as u64;
         let mut fx = self.cx.new_effects();
         let mut sends = Vec::new();
-        let mut changed = false;
         let mut began_serving = false;
         let mut raised = version::FIRST;
         let steps = self.cx.steps;
@@ -186,11 +186,11 @@ impl Reactor {
         else {
             return;
         };
-        match machine {
+        let result = match machine {
             StateMachine::Partition(partition) => {
                 let served = partition.is_serving();
                 let had_intents = partition.has_intents();
-                partition.apply(group, committed, &mut fx);
+                let result = partition.apply(group, committed, &mut fx);
                 partition.observe_applied_time(self.cx.now);
                 // Applied entries reach the engine only when the outputs of this step are executed,
                 // but the read delegate takes effect immediately.
@@ -199,23 +199,25 @@ impl Reactor {
                 }
                 // These include the duplicates that got a response without a log entry since the
                 // last apply.
-                self.cx.counts.not_applied += std::mem::take(&mut partition.not_applied);
-                self.cx.counts.duplicate_requests += std::mem::take(&mut partition.duplicates);
-                self.cx.counts.clock_skew_rejections +=
-                    std::mem::take(&mut partition.clock_skew_rejections);
-                self.cx.counts.dedup_table_full += std::mem::take(&mut partition.dedup_table_full);
-                self.cx.counts.chained_writes += std::mem::take(&mut partition.chained_writes);
+                self.cx.counts.add(std::mem::take(&mut partition.counters));
                 began_serving = partition.is_serving() && !served;
+                result.map(|()| false)
             }
             StateMachine::Metadata(metadata) => {
-                changed = metadata.apply(group, committed, &mut fx.batch, self.cx.now, &mut sends);
+                let result =
+                    metadata.apply(group, committed, &mut fx.batch, self.cx.now, &mut sends);
                 raised = metadata.state.cluster.cluster_version;
                 #[cfg(feature = "next")]
                 {
                     self.cx.counts.next_commands += std::mem::take(&mut metadata.next_commands);
                 }
+                result
             }
-        }
+        };
+        let changed = match result {
+            Ok(changed) => changed,
+            Err(error) => return self.stop_replica(id, &error),
+        };
         self.snapshots
             .catch_up_logs
             .keep(id, committed, &mut fx.batch);
@@ -250,6 +252,21 @@ impl Reactor {
         if active(Mutant::TruncatesAboveFlushed) {
             let index = committed.last().map_or(0, |e| e.index);
             truncate(&mut self.cx, &self.snapshots, id, index);
+        }
+    }
+
+    /// Stops the node, because a replica cannot apply an entry. The replica's state in memory may
+    /// hold a part of the entry, so the rest of the step must not use it.
+    fn stop_replica(&mut self, id: GroupId, error: &Unapplied) {
+        let fatal = match error.why {
+            committed::Error::Unknown => Fatal::OldBuild(error.to_string()),
+            _ => Fatal::Inconsistent(error.to_string()),
+        };
+        self.cx.outbox.push(Output::Fatal(fatal));
+        self.cx.replicas.remove(&id);
+        self.cx.tick_sets.remove(id);
+        if let Some(delegate) = self.cx.view.read_delegate(id) {
+            delegate.close();
         }
     }
 
@@ -304,5 +321,51 @@ impl Reactor {
     fn apply_effects(&mut self, id: GroupId, fx: Effects) {
         self.cx
             .emit_effects(id, fx, |cx, query| self.coordinator.query_record(cx, query));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::context::io::Input;
+    use crate::meta::MetaState;
+    use crate::meta_replica::Metadata;
+    use crate::reactor::fixtures::sole_leader_of;
+
+    /// Commits an entry, and returns the outputs from the first fatal one onward.
+    fn commit(data: &'static [u8], is_metadata: bool) -> Vec<Output> {
+        let (id, now) = (GroupId(7), Now::default());
+        let mut reactor = sole_leader_of(7..8);
+        reactor.step([Input::Appended(1)], now);
+        let replica = reactor.cx.replicas.get_mut(&id).unwrap();
+        if is_metadata {
+            let metadata = Metadata::new(replica.state().clone(), MetaState::default());
+            replica.machine = StateMachine::Metadata(Box::new(metadata));
+        }
+        replica.group.propose(Bytes::from_static(data)).unwrap();
+        reactor.cx.dirty.insert(id);
+        reactor.step([], now);
+        let outputs = reactor.step([Input::Appended(2)], now).into_iter();
+        outputs
+            .skip_while(|it| !matches!(it, Output::Fatal(_)))
+            .collect()
+    }
+
+    #[test]
+    fn an_entry_that_cannot_be_applied_stops_the_node() {
+        for is_metadata in [false, true] {
+            let outputs = commit(&[1, 0xff], is_metadata);
+            assert!(
+                matches!(outputs[..], [Output::Fatal(Fatal::Inconsistent(_))]),
+                "{outputs:?}"
+            );
+            let outputs = commit(&[1, 0xf8, 0x7f, 1], is_metadata);
+            assert!(
+                matches!(outputs[..], [Output::Fatal(Fatal::OldBuild(_))]),
+                "{outputs:?}"
+            );
+        }
     }
 }

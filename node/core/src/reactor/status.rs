@@ -167,7 +167,7 @@ impl Reactor {
             } else {
                 0
             };
-            Some((&partition.state, until))
+            Some((&*partition.state, until))
         })
     }
 
@@ -179,7 +179,7 @@ impl Reactor {
         for replica in self.cx.replicas.values() {
             log += replica.group.log().bytes();
             if let Some(partition) = replica.partition() {
-                dedup_entry += partition.requests.len();
+                dedup_entry += partition.state.requests().len();
                 load += partition.in_flight();
             }
         }

@@ -21,8 +21,9 @@ use crate::api::{Row, RowSource, Rows, RowsResponse};
 use crate::context::config::RegionTuning;
 use crate::meta::regions::{GlobalTable, MemberState};
 use crate::mutants::{Mutant, active};
+use crate::partition::command::Cause;
 use crate::partition::command::ReplicaState;
-use crate::partition::replicated::{REPLICATED, with_explicit_version};
+use crate::partition::replicated::with_explicit_version;
 use crate::time::HlcTimestamp;
 
 /// The maximum number of tombstones that one batch purges.
@@ -206,7 +207,7 @@ fn plan_feed(address: TableAddress, cursor: &Cursor, read: &RowsResponse) -> Opt
             plan.first_ms = HlcTimestamp(change.timestamp).wall_ms();
         }
         // A change without a vector precedes the partition's first epoch, and so its first scan.
-        if (change.cause != REPLICATED || active(Mutant::EchoesReplicated))
+        if (change.cause() != Cause::Replication || active(Mutant::EchoesReplicated))
             && let Some(record) = change.new.or(change.tombstone)
             && !Record::parse(&record).ok()?.vector.is_empty()
         {

@@ -92,7 +92,7 @@ mod tests {
             outcome: vec![0; bytes].into(),
             ..Default::default()
         };
-        partition.requests.load(1, entry);
+        partition.state.requests_mut().load(1, entry);
         let conf = ConfState {
             voters: vec![1, 2],
             ..Default::default()

@@ -431,7 +431,12 @@ mod tests {
         ));
         assert_eq!(base(&second, 1), 1, "the flush has not completed");
         let replica = second.cx.replicas.get_mut(&GroupId(1)).unwrap();
-        replica.partition_mut().unwrap().state.applied_index += 1;
+        replica
+            .partition_mut()
+            .unwrap()
+            .state
+            .replica_mut()
+            .applied_index += 1;
         let durable = second
             .flush
             .on_flushed(&mut second.cx, &second.snapshots, 1);
@@ -523,7 +528,7 @@ mod tests {
             ..Default::default()
         };
         let replica = reactor.cx.replicas.get_mut(&GroupId(1)).unwrap();
-        let requests = &mut replica.partition_mut().unwrap().requests;
+        let requests = replica.partition_mut().unwrap().state.requests_mut();
         requests.load(1, dedup_entry);
         let mut appended = 0;
         for tick in 1..=110 {
@@ -538,7 +543,7 @@ mod tests {
             }
         }
         let partition = reactor.cx.replicas[&GroupId(1)].partition().unwrap();
-        assert!(partition.is_serving() && partition.requests.is_empty());
+        assert!(partition.is_serving() && partition.state.requests().is_empty());
     }
 
     #[test]

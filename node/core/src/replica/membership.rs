@@ -43,7 +43,8 @@ fn drive_group_members(cx: &mut Context, id: GroupId) {
     let member_version = replica.state().member_version;
     // A split that is pending for the current epoch goes first, if it is possible.
     let split = record.split.as_ref();
-    let splits = |partition: &Partition| split.is_some_and(|split| partition.can_split(split));
+    let splits =
+        |partition: &Partition| split.is_some_and(|split| partition.state.can_split(split));
     if replica.partition().is_some_and(splits) {
         return;
     }

@@ -19,10 +19,10 @@ use crate::context::replicas::StateMachine;
 use crate::context::reservations::{RangeReservations, holds_rows};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
-use crate::partition::Partition;
 use crate::partition::command::{Command, CommandKind, DedupEntry, ReplicaState, replica_ranges};
 use crate::partition::dedup::DedupTable;
 use crate::partition::intents::{Intent, Intents};
+use crate::partition::{Partition, PartitionState};
 use crate::store;
 use crate::store::{ColumnFamily, KeyRange, LogWrite, Reader, RecoveredLog};
 
@@ -33,6 +33,8 @@ pub enum Error {
     Store(#[from] store::Error),
     #[error("cannot decode a replica's state")]
     State(#[from] prost::DecodeError),
+    #[error("cannot replay a log")]
+    Entry(#[from] crate::partition::committed::Unapplied),
 }
 
 impl Lifecycle {
@@ -192,9 +194,11 @@ fn resume(
         metadata_machine(cx, state, metadata)
     } else {
         let kept = rows(store, &kept_ranges(&state))?;
-        let mut partition = Partition::new(state);
-        partition.requests = dedup_table_of(&kept);
-        partition.intents = intents_of(&kept);
+        let partition = Partition::new(PartitionState::new(
+            state,
+            dedup_table_of(&kept),
+            intents_of(&kept),
+        ));
         StateMachine::Partition(Box::new(partition))
     };
     cx.add_replica(id, replica, log, locations, true, machine);

@@ -298,7 +298,12 @@ mod tests {
         let counts = [0, 0, 0, 0, 20].map(|seconds| tick(&mut reactor, seconds).len());
         assert_eq!(counts, [16, 16, 8, 0, 0]);
         let replica = reactor.cx.replicas.get_mut(&GroupId(9)).unwrap();
-        replica.partition_mut().unwrap().state.applied_index += 1;
+        replica
+            .partition_mut()
+            .unwrap()
+            .state
+            .replica_mut()
+            .applied_index += 1;
         assert_eq!(tick(&mut reactor, 21), [9]);
         reactor.reporter.sizes.forget(GroupId(30));
         assert_eq!(tick(&mut reactor, 21), [30]);

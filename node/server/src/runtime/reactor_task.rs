@@ -513,7 +513,7 @@ impl ReactorTask {
         let found = if is_long {
             Err(store::Error::NotCached)
         } else {
-            reads::execute(&InlineReader::new(&*self.store), &operation, raw)
+            kv_core::read::execute(&InlineReader::new(&*self.store), &operation, raw)
         };
         if !matches!(found, Err(store::Error::NotCached)) {
             let result = found.unwrap_or_else(|error| self.on_read_error(group)(error));
@@ -532,7 +532,8 @@ impl ReactorTask {
         };
         let on_error = self.on_read_error(group);
         let run = move || {
-            let execute_read = |reader: &dyn Reader| reads::execute(reader, &operation, raw);
+            let execute_read =
+                |reader: &dyn Reader| kv_core::read::execute(reader, &operation, raw);
             let found = match &operation {
                 Operation::Page(page) => execute_read(&mailboxes.page_memory.reader(&*store, page)),
                 _ if is_full_scan => store

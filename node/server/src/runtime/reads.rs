@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kv_core::api::{Operation, Page, PageResponse, Response};
-use kv_core::partition::{ReadResult, StoredEntry};
+use kv_core::api::{Page, PageResponse};
+use kv_core::partition::ReadResult;
 use kv_core::read;
 use kv_core::store::{ColumnFamily, Error, KeyRange, Reader, Result, Store, Visitor};
 use kv_model::encoding::key::have_same_token;
@@ -214,35 +214,6 @@ pub fn bytes_of(result: &ReadResult) -> usize {
         ReadResult::Response(response) => response.encoded_len(),
         ReadResult::Failed(_) | ReadResult::Invalid(_) => 0,
     }
-}
-
-/// Executes a read for a reactor. If `raw` is set, a `Get` returns the stored record without
-/// decoding it.
-pub fn execute(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<ReadResult> {
-    Ok(match operation {
-        Operation::Get(get) if raw => ReadResult::Record(reader.get(ColumnFamily::Data, &get.row)?),
-        Operation::Get(get) => ReadResult::Response(Response::Get(read::get(reader, get)?)),
-        Operation::Page(page) => match read::page(reader, page) {
-            Ok(paged) => ReadResult::Response(Response::Page(paged)),
-            Err(read::Error::Request(error)) => ReadResult::Invalid(error.to_string()),
-            Err(read::Error::Store(error)) => return Err(error),
-        },
-        Operation::Entries(entries) => {
-            let found = entries.entries.iter();
-            let found = found.map(|entry| {
-                let record = reader.get(ColumnFamily::Data, &entry.row)?;
-                Ok(record.as_deref().and_then(StoredEntry::of))
-            });
-            ReadResult::Records(found.collect::<Result<_>>()?)
-        }
-        Operation::Rows(rows) => ReadResult::Response(Response::Rows(read::rows(reader, rows)?)),
-        Operation::Write(_)
-        | Operation::Prepare(_)
-        | Operation::Finish(_)
-        | Operation::Archive(_) => {
-            ReadResult::Failed("the operation is a write, not a read".into())
-        }
-    })
 }
 
 #[cfg(test)]

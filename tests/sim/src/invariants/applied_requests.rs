@@ -19,7 +19,7 @@ pub struct AppliedRequests {
 impl AppliedRequests {
     pub fn check(&mut self, reactor: &Reactor) -> Result {
         for (group, partition) in reactor.partitions() {
-            let (state, table) = (&partition.state, &partition.requests);
+            let (state, table) = (&partition.state, partition.state.requests());
             if group.is_installing() || !group.is_initialized() || state.emptied {
                 continue;
             }

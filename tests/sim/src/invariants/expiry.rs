@@ -2,7 +2,7 @@
 //! later than the change.
 
 use bytes::Bytes;
-use kv_core::partition::command::ChangeRecord;
+use kv_core::partition::command::{Cause, ChangeRecord};
 use kv_core::partition::consumers::{key_at, log_end};
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
@@ -15,9 +15,6 @@ use prost::Message as _;
 
 use super::Result;
 use crate::workload::EXPIRY;
-
-/// The `cause` of a change that TTL made.
-const EXPIRED: u32 = 1;
 
 pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
     for (group, state) in reactor.inspect() {
@@ -45,7 +42,7 @@ pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
 fn check_change(bytes: &[u8]) -> Result {
     let change =
         ChangeRecord::decode(Bytes::copy_from_slice(bytes)).map_err(|error| error.to_string())?;
-    if change.cause != EXPIRED {
+    if change.cause() != Cause::Expiry {
         return Ok(());
     }
     let old = change.old.unwrap_or_default();

@@ -558,14 +558,15 @@ impl World {
                 operation,
                 raw,
             } => {
-                let result = match self.read(node, &operation, raw) {
-                    Ok(result) => result,
-                    Err(error) if self.survives(node, &error) => {
-                        self.deliver(node, reactor, Input::Corrupt(group));
-                        kv_core::partition::ReadResult::Failed(error.to_string())
-                    }
-                    Err(error) => return self.stop_on_error(node, &error),
-                };
+                let result =
+                    match kv_core::read::execute(&self.node(node).disk.store, &operation, raw) {
+                        Ok(result) => result,
+                        Err(error) if self.survives(node, &error) => {
+                            self.deliver(node, reactor, Input::Corrupt(group));
+                            kv_core::partition::ReadResult::Failed(error.to_string())
+                        }
+                        Err(error) => return self.stop_on_error(node, &error),
+                    };
                 let most = if self.random.chance(100) {
                     self.nodes[node as usize - 1].disk.speed.read_us
                 } else {

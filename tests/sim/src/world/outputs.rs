@@ -6,18 +6,13 @@ use super::World;
 use super::describe::abbreviate;
 use crate::disk::Pending;
 use crate::node::REACTORS;
-use kv_core::api;
-use kv_core::api::Operation;
 use kv_core::ids::{GroupId, ReplicaId};
 use kv_core::partition::command::{ReplicaState, replica_key};
-use kv_core::partition::{ReadResult, StoredEntry};
 use kv_core::reactor::Fatal;
 use kv_core::reactor::Input;
 use kv_core::reactor::Output;
 use kv_core::reactor::jobs::{Install, Job};
-use kv_core::read;
 use kv_core::store::ColumnFamily;
-use kv_core::store::Error;
 use kv_core::store::KeyRange;
 use kv_core::store::Reader;
 use kv_core::store::Store as _;
@@ -277,42 +272,6 @@ impl World {
         if let Some(after) = next {
             self.begin_sync(id, after);
         }
-    }
-
-    /// Reads from a node's storage engine. The caller stops the node if the data is corrupt.
-    pub(super) fn read(
-        &mut self,
-        id: u64,
-        operation: &Operation,
-        raw: bool,
-    ) -> Result<ReadResult, Error> {
-        let store = &self.node(id).disk.store;
-        Ok(match operation {
-            Operation::Get(get) if raw => {
-                ReadResult::Record(store.get(ColumnFamily::Data, &get.row)?)
-            }
-            Operation::Get(get) => ReadResult::Response(api::Response::Get(read::get(store, get)?)),
-            Operation::Page(page) => match read::page(store, page) {
-                Ok(paged) => ReadResult::Response(api::Response::Page(paged)),
-                Err(read::Error::Request(error)) => ReadResult::Invalid(error.to_string()),
-                Err(read::Error::Store(error)) => return Err(error),
-            },
-            Operation::Entries(entries) => {
-                let found = entries.entries.iter();
-                let found = found.map(|entry| {
-                    let record = store.get(ColumnFamily::Data, &entry.row)?;
-                    Ok(record.as_deref().and_then(StoredEntry::of))
-                });
-                ReadResult::Records(found.collect::<Result<_, Error>>()?)
-            }
-            Operation::Rows(rows) => {
-                ReadResult::Response(api::Response::Rows(read::rows(store, rows)?))
-            }
-            Operation::Write(_)
-            | Operation::Prepare(_)
-            | Operation::Finish(_)
-            | Operation::Archive(_) => ReadResult::Failed("a write is not read".to_owned()),
-        })
     }
 }
 

@@ -182,6 +182,7 @@ mod tests {
             .partition_mut()
             .expect("the replica is a partition")
             .state
+            .replica_mut()
             .end = "z".into();
         reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
         let turns = [(); 5].map(|()| {

@@ -97,7 +97,9 @@ impl Leader {
     fn commit(&mut self) -> Vec<Entry> {
         let mut entries = Vec::new();
         while let Some(ready) = self.group.ready(1) {
-            (self.partition).apply(&mut self.group, &ready.committed, &mut self.fx);
+            (self.partition)
+                .apply(&mut self.group, &ready.committed, &mut self.fx)
+                .unwrap();
             entries.extend(ready.committed);
             self.group.persisted(1);
         }
@@ -181,8 +183,8 @@ fn the_writes_of_a_step_share_an_entry_and_keep_their_own_results() {
 
     // After a restart, the one row of the dedup table answers the retries of all writes.
     let row = leader.stored(ColumnFamily::State)[&request_key(GROUP, index)].clone();
-    leader.partition.requests = DedupTable::default();
-    (leader.partition.requests).load(index, DedupEntry::decode(row).unwrap());
+    *leader.partition.state.requests_mut() = DedupTable::default();
+    (leader.partition.state.requests_mut()).load(index, DedupEntry::decode(row).unwrap());
     for n in 0..25 {
         leader.request(n, Operation::Write(put(n, 1000)));
     }
@@ -239,11 +241,14 @@ fn a_batch_from_an_old_range_is_not_applied() {
         leader.request(n, Operation::Write(put(n, 10)));
     }
     leader.evaluate();
-    leader.partition.state.range_version += 1;
+    leader.partition.state.replica_mut().range_version += 1;
     assert_eq!(lengths(&leader.commit()), [2]);
     let rejections = leader.take_replies().into_iter().map(|r| r.rejection);
     assert!(rejections.eq([Some(Rejection::NotApplied as i32); 2]));
-    assert!(leader.stored(ColumnFamily::Data).is_empty() && leader.partition.requests.is_empty());
+    assert!(
+        leader.stored(ColumnFamily::Data).is_empty()
+            && leader.partition.state.requests().is_empty()
+    );
 }
 
 /// A put of row 0 that returns the item that it replaces.
@@ -345,7 +350,7 @@ fn a_chain_is_not_applied_beyond_a_skipped_command() {
         deadline: u64::MAX,
         ..Default::default()
     };
-    leader.partition.requests.load(0, duplicate);
+    leader.partition.state.requests_mut().load(0, duplicate);
     leader.commit();
     let skipped = Err(Rejection::NotApplied);
     assert_eq!(old_sizes(&mut leader)[2..], [skipped, skipped, Ok(0)]);
@@ -396,4 +401,34 @@ fn a_retry_without_memory_for_its_outcome_is_throttled_finally() {
     // The first attempt arrives late, and must not be applied.
     leader.request(2, swap(2000));
     assert_eq!(old_sizes(&mut leader), [refused]);
+}
+
+#[test]
+fn an_undecodable_outcome_makes_a_retry_uncertain() {
+    let mut leader = Leader::new();
+    for (number, outcome) in [(1, &[0xff][..]), (2, &[])] {
+        let planted = DedupEntry {
+            id: RequestId { origin: 1, number },
+            deadline: u64::MAX,
+            outcome: outcome.into(),
+            ..Default::default()
+        };
+        leader.partition.state.requests_mut().load(number, planted);
+        leader.request(number, Operation::Write(put(1, 1)));
+        let replies = leader.take_replies();
+        assert_eq!(replies[0].rejection, Some(Rejection::Uncertain as i32));
+    }
+}
+
+#[test]
+fn an_undecodable_item_is_a_storage_error() {
+    let mut leader = Leader::new();
+    leader.request(1, Operation::Write(put(1, 1)));
+    let planted = crate::partition::encode_record(HlcTimestamp(1), &[0xff; 3]);
+    let (read, found) = (leader.fx.next_read, ReadResult::Record(Some(planted)));
+    leader.fx.list.clear();
+    (leader.partition).on_read(&mut leader.group, read, found, NOW, &mut leader.fx);
+    leader.evaluate();
+    let replies = leader.take_replies();
+    assert_eq!(replies[0].rejection, Some(Rejection::Storage as i32));
 }

@@ -6,12 +6,13 @@ use raft::eraftpb::HardState;
 use super::Snapshots;
 use super::receive::Received;
 use crate::context::Context;
-use crate::context::io::{Lane, Output};
+use crate::context::io::{Fatal, Lane, Output};
 use crate::context::replicas::StateMachine;
 use crate::context::reservations::holds_rows;
 use crate::events::{Kind, Reason};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::records::Role;
+use crate::partition::PartitionState;
 use crate::partition::command::{replica_key, replica_ranges};
 use crate::replica::recover::{dedup_table_of, intents_of};
 use crate::scheduler::plan;
@@ -165,6 +166,10 @@ impl Snapshots {
         let Some(mut state) = received.state else {
             return;
         };
+        if state.range_version < replica.state().range_version {
+            let why = format!("a snapshot of group {id} lacks a split that this node has applied");
+            return cx.outbox.push(Output::Fatal(Fatal::Diverged(why)));
+        }
         let replica_id = replica.group.replica;
         state.replica = replica_id.0;
         let mut clear = replica_ranges(&state);
@@ -200,7 +205,11 @@ impl Snapshots {
         match &mut replica.machine {
             StateMachine::Partition(partition) => {
                 let kept = &received.kept;
-                partition.restore(state, dedup_table_of(kept), intents_of(kept));
+                partition.restore(PartitionState::new(
+                    state,
+                    dedup_table_of(kept),
+                    intents_of(kept),
+                ));
             }
             StateMachine::Metadata(metadata) => {
                 metadata.restored(state, received.metadata);

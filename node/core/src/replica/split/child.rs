@@ -8,11 +8,11 @@ use crate::context::io::Output;
 use crate::context::replicas::StateMachine;
 use crate::ids::{NodeId, ReplicaId};
 use crate::mutants::{Mutant, active};
-use crate::partition::Partition;
 use crate::partition::command::{DedupEntry, ReplicaState, replica_key, replica_ranges};
 use crate::partition::dedup::DedupTable;
 use crate::partition::intents::Intents;
 use crate::partition::split::SplitInit;
+use crate::partition::{Partition, PartitionState};
 use crate::replica::lifecycle::{CAMPAIGN_TICKS, Lifecycle};
 use crate::replica::snapshot::Snapshots;
 use crate::store::{Batch, ColumnFamily, LogWrite};
@@ -83,9 +83,11 @@ impl Lifecycle {
             .iter()
             .map(|p| (ReplicaId(p.replica), NodeId(p.node)))
             .collect();
-        let mut partition = Partition::new(state);
-        partition.requests = dedup_table_from_rows(requests);
-        partition.intents = intents;
+        let mut partition = Partition::new(PartitionState::new(
+            state,
+            dedup_table_from_rows(requests),
+            intents,
+        ));
         let campaigns = campaigns && cx.registered && !restarted;
         if campaigns {
             partition.start_leader_wait(cx.now);
@@ -135,9 +137,7 @@ pub fn recover_split_child(
         .iter()
         .map(|p| (ReplicaId(p.replica), NodeId(p.node)))
         .collect();
-    let mut partition = Partition::new(state);
-    partition.requests = requests;
-    partition.intents = intents;
+    let partition = Partition::new(PartitionState::new(state, requests, intents));
     let machine = StateMachine::Partition(Box::new(partition));
     cx.add_replica(id, replica_id, log, locations, false, machine);
 }

@@ -1,7 +1,7 @@
 //! Formats a change log entry as a stream record.
 
 use bytes::Bytes;
-use kv_api::change_log::ChangeRecord;
+use kv_api::change_log::{Cause, ChangeRecord};
 use kv_api::ids::GroupId;
 use kv_api::tables::StreamView;
 use kv_api::time::HlcTimestamp;
@@ -15,9 +15,6 @@ use super::{Found, Tag, sequence};
 use crate::describe::view;
 use crate::error::Error;
 use crate::{keys, output};
-
-/// The `cause` of a deletion by TTL.
-const EXPIRED: u32 = 1;
 
 fn undecodable(error: impl std::fmt::Display) -> Error {
     Error::undecodable("stream record", error)
@@ -96,7 +93,7 @@ pub fn write(
             o.number("SizeBytes", bytes as u64);
             o.string("StreamViewType", view(shown));
         });
-        if change.cause == EXPIRED {
+        if change.cause() == Cause::Expiry {
             o.object("userIdentity", |o| {
                 o.string("PrincipalId", "dynamodb.amazonaws.com");
                 o.string("Type", "Service");

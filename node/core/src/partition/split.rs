@@ -1,4 +1,4 @@
-//! Proposes and applies partition splits. See "Splits" in `docs/architecture/partitions.md`.
+//! Partition splits. See "Splits" in `docs/architecture/partitions.md`.
 //!
 //! ```text
 //!   split planned for this epoch ─► suspend lease and writes ─► propose ─► apply in one batch:
@@ -14,18 +14,15 @@
 //! - The child's log starts after the parent's split entry. Inherited dedup rows have lower
 //!   numbers, so they never collide with the child's own.
 //!
-//! `propose` runs on the leader, and `apply` on every replica. `replica::split` then creates the
-//! replica of the child.
+//! This module has the leader's part. `state::split` runs on every replica, and `replica::split`
+//! then creates the replica of the child.
 
-mod apply;
-mod propose;
-
-use super::command::{DedupEntry, ReplicaState};
+use super::command::{Command, CommandKind, DedupEntry, ReplicaState};
 use super::intents::Intents;
+use super::leader::{ReadIndexWaiter, Stage};
 use super::membership::members;
 use super::{AdmissionState, Effects, Partition, ReplyTo, rejection};
 use crate::admission::PARTITION_REQUESTS_MAX;
-use crate::api::Operation;
 use crate::consensus::RaftGroup;
 use crate::meta::records;
 use crate::mutants::{Mutant, active};
@@ -48,18 +45,6 @@ pub struct SplitInit {
     pub campaigns: bool,
 }
 
-/// A replica's in-memory state for splits and for waiting for a leader.
-#[derive(Debug, Default)]
-pub(super) struct Splits {
-    /// The log index of the split that this leader has proposed and not yet applied.
-    pub proposed: Option<u64>,
-    /// The child of the latest split since the process started.
-    last: Option<records::GroupRecord>,
-    /// The monotonic time in microseconds until which requests wait for this replica, or for the
-    /// target of its leader transfer, to become the leader. 0 if they do not wait.
-    pub leader_wait_until: u64,
-}
-
 /// Converts a replica's state to the partition's metadata record.
 fn group_record(state: &ReplicaState) -> records::GroupRecord {
     records::GroupRecord {
@@ -75,9 +60,100 @@ fn group_record(state: &ReplicaState) -> records::GroupRecord {
 }
 
 impl Partition {
+    /// Proposes a split that was planned for the current range and members. Returns `false` if the
+    /// split is obsolete or cannot be proposed now.
+    pub fn propose_split(
+        &mut self,
+        group: &mut RaftGroup,
+        split: &records::Split,
+        now: Now,
+    ) -> bool {
+        if !self.leader.serving
+            || self.is_splitting()
+            || !group.may_propose()
+            || group.is_changing_membership()
+            || !self.state.can_split(split)
+        {
+            return false;
+        }
+        let timestamp = self.next_timestamp(now);
+        let command = Command {
+            term: group.term(),
+            range_version: self.state.range_version,
+            timestamp: timestamp.0,
+            kind: Some(CommandKind::Split(split.clone())),
+            ..Default::default()
+        };
+        let Some((index, _)) = group.propose(command.encode_entry()) else {
+            return false;
+        };
+        self.leader.proposed_split = Some(index);
+        true
+    }
+
+    /// Continues after the split in log entry `index` was applied, or skipped.
+    pub(super) fn on_split_applied(
+        &mut self,
+        group: &RaftGroup,
+        index: u64,
+        child: Option<Box<SplitInit>>,
+        fx: &mut Effects,
+    ) {
+        if self.leader.proposed_split == Some(index) {
+            self.leader.proposed_split = None;
+        }
+        let Some(child) = child else { return };
+        self.last_child = Some(group_record(&child.state));
+        if child.state.replica != 0 {
+            let campaigns = group.is_leader();
+            fx.split_children.push(SplitInit {
+                campaigns,
+                ..*child
+            });
+        }
+        self.fail_in_flight(group, fx);
+    }
+
+    /// Fails all in-flight requests after a split, because they addressed the old range.
+    fn fail_in_flight(&mut self, group: &RaftGroup, fx: &mut Effects) {
+        self.generation += 1;
+        let writes = self.leader.take_writes();
+        let mut stale: Vec<(Forward, ReplyTo)> = self.take_blocked_reads();
+        for writing in writes {
+            // A proposed write follows the split in the log and will not be applied. However, a
+            // retry can be sure of that only after the entry has been processed.
+            let proposed = matches!(writing.stage, Stage::Proposed { .. });
+            if proposed {
+                fx.reply(
+                    writing.to,
+                    rejection(&writing.forward, Rejection::Uncertain, ""),
+                )
+            } else {
+                stale.push((writing.forward, writing.to))
+            }
+        }
+        for waiter in self.leader.read_index.take_all() {
+            match waiter {
+                ReadIndexWaiter::Read(forward, to) => stale.push((forward, to)),
+                ReadIndexWaiter::Reply(reply, to) => fx.reply(
+                    to,
+                    ForwardResponse {
+                        records: self.records(Rejection::StaleRoute),
+                        ..reply.withdraw(Rejection::StaleRoute)
+                    },
+                ),
+            }
+        }
+        for (forward, to) in stale {
+            self.reject_misrouted(group, &forward, to, Rejection::StaleRoute, fx);
+        }
+        let leader = group.leader().map_or(0, |(_, node)| node.0);
+        self.fail_entries(leader, fx);
+    }
+
     /// Returns whether a split has been proposed and not yet applied.
     pub fn is_splitting(&self) -> bool {
-        self.splits.proposed.is_some()
+        self.leader.proposed_split.is_some()
     }
 
     /// Returns the monotonic time in microseconds until which this replica may serve strong reads
@@ -93,14 +169,14 @@ impl Partition {
     /// Releases a write's latch and requeues the write until the split or leader transfer has
     /// finished.
     pub(super) fn defer_write(&mut self, id: RequestId, fx: &mut Effects) {
-        let Some(writing) = self.writes.remove(&id) else {
-            return;
-        };
-        let operation = writing.forward.operation.as_ref();
-        let row = operation.and_then(Operation::write);
-        let row = row.map(|write| write.row.clone()).unwrap_or_default();
-        self.waiting.push((writing.forward, writing.to));
-        if let Some(next) = self.latches.release(&row) {
+        let writing = self
+            .leader
+            .writes
+            .remove(&id)
+            .expect("a write that is evaluated is pending");
+        let row = writing.write().row.clone();
+        self.leader.waiting.push((writing.forward, writing.to));
+        if let Some(next) = self.leader.latches.release(&row) {
             self.start(next, fx);
         }
     }
@@ -128,14 +204,14 @@ impl Partition {
         }
         let own = group_record(&self.state);
         std::iter::once(own)
-            .chain(self.splits.last.clone())
+            .chain(self.last_child.clone())
             .collect()
     }
 
     /// Starts holding requests until an expected leader is elected, for example when this replica
     /// is the only known candidate.
     pub fn start_leader_wait(&mut self, now: Now) {
-        self.splits.leader_wait_until = now.mono_us + LEADER_WAIT_US;
+        self.leader.wait_until = now.mono_us + LEADER_WAIT_US;
     }
 
     /// Returns whether a request should wait for a leader transfer to finish, so that the response
@@ -146,7 +222,7 @@ impl Partition {
         admission_state: AdmissionState,
         now: Now,
     ) -> bool {
-        now.mono_us < self.splits.leader_wait_until
+        now.mono_us < self.leader.wait_until
             && group.is_transferring_leader()
             && !admission_state.clock_ahead
             && self.in_flight() < PARTITION_REQUESTS_MAX
@@ -159,7 +235,7 @@ impl Partition {
         admission_state: AdmissionState,
         now: Now,
     ) -> bool {
-        now.mono_us < self.splits.leader_wait_until
+        now.mono_us < self.leader.wait_until
             && !group.is_leader()
             && group.leader().is_none()
             && !admission_state.clock_ahead
@@ -169,10 +245,10 @@ impl Partition {
     /// Starts the wait for a leader once per leader transfer, and ends a wait that has succeeded or
     /// timed out. The wait may end without a leader.
     pub fn update_leader_wait(&mut self, group: &RaftGroup, now: Now, fx: &mut Effects) {
-        if group.is_transferring_leader() && self.splits.leader_wait_until == 0 {
+        if group.is_transferring_leader() && self.leader.wait_until == 0 {
             self.start_leader_wait(now);
         }
-        let until = self.splits.leader_wait_until;
+        let until = self.leader.wait_until;
         let awaits_leader = !group.is_leader() || group.is_transferring_leader();
         if until == 0 || now.mono_us < until && awaits_leader {
             return;
@@ -182,7 +258,7 @@ impl Partition {
             self.reject_waiting(group, fx);
             return;
         }
-        self.splits.leader_wait_until = 0;
+        self.leader.wait_until = 0;
         if !group.is_leader() {
             self.reject_waiting(group, fx);
         }
@@ -191,7 +267,7 @@ impl Partition {
     /// Rejects the waiting requests with `NotLeader`, naming the leader if it is another replica.
     fn reject_waiting(&mut self, group: &RaftGroup, fx: &mut Effects) {
         let leader = group.leader().filter(|_| !group.is_leader());
-        for (forward, to) in std::mem::take(&mut self.waiting) {
+        for (forward, to) in std::mem::take(&mut self.leader.waiting) {
             let reply = ForwardResponse {
                 leader: leader.map_or(0, |(_, node)| node.0),
                 range_version: self.state.range_version,
