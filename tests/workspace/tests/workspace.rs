@@ -283,6 +283,7 @@ fn documents_name_files_that_exist() {
         "docs/architecture/overview.md",
         "docs/architecture/partitions.md",
         "docs/architecture/pipelines.md",
+        "docs/architecture/reactor.md",
         "docs/architecture/replication.md",
         "docs/architecture/ring.md",
         "docs/architecture/scheduler.md",
