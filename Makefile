@@ -56,7 +56,7 @@ test-status: ## List the parts of `make test-full` that have not passed on this 
 
 sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|corruption|forks|growth|lasting|leaderless|lying-gossip|overload|regions|scale-out|searches)
 	scripts/build release sim
-	$(BIN)/sim --seed $(or $(SEED),1) $(WORLD:%=--%) --trace
+	$(BIN)/sim --seed $(or $(SEED),1) $(WORLD:%=--world %) --trace
 
 operator-sim: setup ## Replay a seed of the operator simulator (SEED=7)
 	scripts/build dev operator-sim
@@ -68,7 +68,7 @@ soak: setup ## Run both simulators with new seeds until one fails or until Ctrl-
 	scripts/build dev operator-sim
 	@seed=$(or $(SEED),$$SRANDOM); echo "The first seed is $$seed."; soak="--soak --seed $$seed"; \
 	  trap 'kill $$(jobs -p) 2>/dev/null' EXIT; \
-	  $(BIN)/sim $$soak & $(BIN)/sim $$soak --backfill & $(CARGO_TARGET_DIR)/debug/operator-sim $$soak & \
+	  $(BIN)/sim $$soak & $(BIN)/sim $$soak --world backfill & $(CARGO_TARGET_DIR)/debug/operator-sim $$soak & \
 	  wait -n
 
 chaos: ## Check real processes under random faults (SEED=7, DURATION=10m, THREADS=1; needs root)

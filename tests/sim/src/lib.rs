@@ -7,7 +7,7 @@
 //! network, clock, disk ─┘        │              │                                      │
 //!                              trace        invariants                               checkers
 //! ```
-//! A run is a function of its seed, and returns an [`Outcome`].
+//! A run is a function of its [`Scenario`] and its seed, and returns an [`Outcome`].
 //!
 //! - Event loop: [`World`], [`random`], [`trace`] and [`Counts`].
 //! - Environment: [`node`], [`clock`], [`disk`], [`network`] and `bootstrap`.
@@ -17,8 +17,7 @@
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
 //! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
 //!   the [`history`] at its end.
-//! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `corruption`, `growth`,
-//!   `lasting`, [`leaderless`], `overload`, `regions`, `scale_out` and `searches`.
+//! - Other scenarios: most variants of [`Scenario`] have a module of the same name.
 //! - Measurements: [`traffic`] counts the frames of large clusters.
 
 mod backfill;
@@ -60,7 +59,9 @@ pub mod traffic;
 pub mod workload;
 mod world;
 
-use std::panic::{UnwindSafe, catch_unwind};
+use std::panic::catch_unwind;
+
+use clap::ValueEnum;
 
 pub use counts::Counts;
 pub use world::World;
@@ -99,109 +100,97 @@ pub struct Outcome {
     pub failure: Option<String>,
 }
 
-/// Runs one seed. A panic counts as a failure.
-pub fn run(options: Options) -> Outcome {
-    run_world(options, || World::new(options).run())
+/// What a run simulates. The command line and the Makefile call it a world.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Scenario {
+    /// The usual workload and faults.
+    Main,
+    /// The usual faults, while global indexes are created and deleted on a table that receives
+    /// writes.
+    Backfill,
+    /// The usual faults, while backups are taken and restored with a bucket that fails.
+    Backup,
+    /// Many nodes share a throughput limit.
+    Capacity,
+    /// Clients compete with background work, whose speed is measured.
+    Contention,
+    /// Disks have bad blocks and changed rows.
+    Corruption,
+    /// Backups are taken while all disks are rolled back (an odd seed), or a copy of them runs
+    /// beside the original (an even seed).
+    Forks,
+    /// The replication factor rises under constant writes to one partition, without faults.
+    Growth,
+    /// A node or a link is impaired for good, and all requests must succeed.
+    Lasting,
+    /// The usual faults, while clients use leaderless tables.
+    Leaderless,
+    /// Gossip suspects random nodes, so that first attempts go to the wrong replica.
+    LyingGossip,
+    /// Compactions stop while clients keep writing.
+    Overload,
+    /// Three clusters with their own faults share a global table.
+    Regions,
+    /// Three nodes become six, and their balance is checked.
+    ScaleOut,
+    /// Partitions split and move during vector searches.
+    Searches,
 }
 
-/// Runs one seed in which gossip suspects random nodes, so that first attempts go to the wrong
-/// replica.
-pub fn run_with_lying_gossip(options: Options) -> Outcome {
-    run_world(options, || World::new(options).with_lying_gossip().run())
-}
+impl Scenario {
+    /// Runs one seed. A panic counts as a failure.
+    pub fn run(self, options: Options) -> Outcome {
+        let run = || match self {
+            Scenario::Main => World::new(options).run(),
+            Scenario::Backfill => World::backfilling(options).run(),
+            Scenario::Backup => run_with_backups(options),
+            Scenario::Capacity => capacity::run(options),
+            Scenario::Contention => contention::run(options),
+            Scenario::Corruption => corruption::run(options),
+            Scenario::Forks => backup::forks::run(options),
+            Scenario::Growth => World::growing(options).run(),
+            Scenario::Lasting => lasting::run(options),
+            Scenario::Leaderless => leaderless::run(options),
+            Scenario::LyingGossip => World::new(options).with_lying_gossip().run(),
+            Scenario::Overload => overload::run(options),
+            Scenario::Regions => regions::run(options),
+            Scenario::ScaleOut => World::scaling_out(options).run(),
+            Scenario::Searches => searches::run(options),
+        };
+        catch_unwind(run).unwrap_or_else(|panic| {
+            let message = panic
+                .downcast_ref::<String>()
+                .cloned()
+                .or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
+            let failure = Some(format!("panic: {}", message.unwrap_or_default()));
+            Outcome {
+                seed: options.seed,
+                counts: Counts::default(),
+                entries_built: 0,
+                backups: backup::Tally::default(),
+                leaderless: leaderless::Tally::default(),
+                digest: (0, 0),
+                text: None,
+                failure,
+            }
+        })
+    }
 
-/// Runs one seed without faults that raises the replication factor under constant writes to one
-/// partition.
-pub fn run_with_growth(options: Options) -> Outcome {
-    run_world(options, || World::growing(options).run())
-}
-
-/// Runs one seed in which three nodes become six, and checks their balance.
-pub fn run_with_scale_out(options: Options) -> Outcome {
-    run_world(options, || World::scaling_out(options).run())
-}
-
-/// Runs one seed with the usual faults that also creates and deletes global indexes on a table that
-/// receives writes.
-pub fn run_with_backfill(options: Options) -> Outcome {
-    run_world(options, || World::backfilling(options).run())
-}
-
-/// Runs one seed with the usual faults that also takes backups and restores them.
-pub fn run_with_backups(options: Options) -> Outcome {
-    run_world(options, || {
-        let mut world = World::backing_up(options);
-        world.run_to_end();
-        if world.failure.is_none() {
-            let found = world.check_index_verification(options.seed.is_multiple_of(2));
-            world.check(found);
+    /// Returns the command that replays a seed with a trace.
+    pub fn replay_command(self, seed: u64) -> String {
+        match self.to_possible_value().filter(|_| self != Scenario::Main) {
+            Some(world) => format!("make sim SEED={seed} WORLD={}", world.get_name()),
+            None => format!("make sim SEED={seed}"),
         }
-        world.outcome()
-    })
+    }
 }
 
-/// Runs one seed of the backup scenario in which all disks are rolled back (an odd seed), or a copy
-/// of them runs beside the original (an even seed).
-pub fn run_with_forks(options: Options) -> Outcome {
-    run_world(options, || backup::forks::run(options))
-}
-
-/// Runs one seed that measures the speed of background work while clients compete with it.
-pub fn run_with_contention(options: Options) -> Outcome {
-    run_world(options, || contention::run(options))
-}
-
-/// Runs one seed in which three clusters with their own faults share a global table.
-pub fn run_with_regions(options: Options) -> Outcome {
-    run_world(options, || regions::run(options))
-}
-
-/// Runs one seed in which many nodes share a throughput limit.
-pub fn run_with_capacity(options: Options) -> Outcome {
-    run_world(options, || capacity::run(options))
-}
-
-/// Runs one seed with the usual faults in which clients use leaderless tables.
-pub fn run_with_leaderless(options: Options) -> Outcome {
-    run_world(options, || leaderless::run(options))
-}
-
-/// Runs one seed in which a node or a link is impaired for good, and all requests must succeed.
-pub fn run_with_lasting_fault(options: Options) -> Outcome {
-    run_world(options, || lasting::run(options))
-}
-
-/// Runs one seed in which partitions split and move during vector searches.
-pub fn run_with_searches(options: Options) -> Outcome {
-    run_world(options, || searches::run(options))
-}
-
-/// Runs one seed in which compactions stop while clients keep writing.
-pub fn run_with_overload(options: Options) -> Outcome {
-    run_world(options, || overload::run(options))
-}
-
-/// Runs one seed of the scenario with corrupt disks.
-pub fn run_with_corruption(options: Options) -> Outcome {
-    run_world(options, || corruption::run(options))
-}
-
-fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {
-    catch_unwind(run).unwrap_or_else(|panic| {
-        let message = panic
-            .downcast_ref::<String>()
-            .cloned()
-            .or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
-        let failure = Some(format!("panic: {}", message.unwrap_or_default()));
-        Outcome {
-            seed: options.seed,
-            counts: Counts::default(),
-            entries_built: 0,
-            backups: backup::Tally::default(),
-            leaderless: leaderless::Tally::default(),
-            digest: (0, 0),
-            text: None,
-            failure,
-        }
-    })
+fn run_with_backups(options: Options) -> Outcome {
+    let mut world = World::backing_up(options);
+    world.run_to_end();
+    if world.failure.is_none() {
+        let found = world.check_index_verification(options.seed.is_multiple_of(2));
+        world.check(found);
+    }
+    world.outcome()
 }

@@ -5,12 +5,7 @@
 //! with each mutant.
 
 use kv_core::mutants::{Mutant, activate};
-use kv_sim::{
-    Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_corruption, run_with_forks, run_with_growth,
-    run_with_lasting_fault, run_with_leaderless, run_with_overload, run_with_regions,
-    run_with_searches,
-};
+use kv_sim::{Options, Scenario};
 use rayon::prelude::*;
 
 /// Returns the number of seeds within which the mutant must be caught. Bugs that need a move, a
@@ -104,16 +99,16 @@ fn likely_seed(mutant: Mutant) -> u64 {
 }
 
 /// Returns the scenario in which the mutant has an effect.
-fn world(mutant: Mutant) -> fn(Options) -> Outcome {
+fn scenario(mutant: Mutant) -> Scenario {
     match mutant {
-        Mutant::KeepsNoCatchUpLog => run_with_growth,
-        Mutant::SearchResumesAtBestRow | Mutant::PageEndsAtSplit => run_with_searches,
+        Mutant::KeepsNoCatchUpLog => Scenario::Growth,
+        Mutant::SearchResumesAtBestRow | Mutant::PageEndsAtSplit => Scenario::Searches,
         Mutant::LogsNothingDuringBackfill
         | Mutant::LogsNoOldItems
         | Mutant::BackfillsOnePage
         | Mutant::TruncatesPastTombstones
-        | Mutant::AddsConsumerDespiteIntents => run_with_backfill,
-        Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => run_with_contention,
+        | Mutant::AddsConsumerDespiteIntents => Scenario::Backfill,
+        Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => Scenario::Contention,
         Mutant::TieKeepsLocal
         | Mutant::EchoesReplicated
         | Mutant::StampsBelowRemote
@@ -127,7 +122,7 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::ReplicatesPastIntent
         | Mutant::ExpiryWinsByTime
         | Mutant::TrustsRolledBackRegion
-        | Mutant::RegionFeedThrottles => run_with_regions,
+        | Mutant::RegionFeedThrottles => Scenario::Regions,
         Mutant::RecoveryInventsCommitTimestamp
         | Mutant::ResolvesPastIntents
         | Mutant::AdvancesBeforeUpload
@@ -135,14 +130,14 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::ReplayMissesDeletes
         | Mutant::ArchivesNoOldImages
         | Mutant::AcceptsLateLoads
-        | Mutant::ExpiresAnchorScan => run_with_backups,
-        Mutant::IgnoresOtherHistory | Mutant::DeletesInheritedObjects => run_with_forks,
+        | Mutant::ExpiresAnchorScan => Scenario::Backup,
+        Mutant::IgnoresOtherHistory | Mutant::DeletesInheritedObjects => Scenario::Forks,
         Mutant::ElectionRefillsBurst
         | Mutant::RepeatedGrantCountsTwice
         | Mutant::ForgivesDebt
         | Mutant::GrantsWholeUnits
         | Mutant::StopsWithoutLeader
-        | Mutant::FullRateWithoutLeader => run_with_capacity,
+        | Mutant::FullRateWithoutLeader => Scenario::Capacity,
         Mutant::SendsDotBeforeSync
         | Mutant::CounterRestartsAfterPurge
         | Mutant::VectorsWithoutDots
@@ -156,22 +151,22 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::LearnerTakesHints
         | Mutant::MovesWithoutJointQuorum
         | Mutant::CopiesBeforeEpoch
-        | Mutant::FiltersBeforeMerge => run_with_leaderless,
+        | Mutant::FiltersBeforeMerge => Scenario::Leaderless,
         Mutant::UnhealthyNodeKeepsLeaders
         | Mutant::UnhealthyNodeKeepsMetadata
         | Mutant::ProbationCountsAsUnhealthy
         | Mutant::BalancesOntoUnhealthyNode
         | Mutant::SlownessIgnoresPeers
-        | Mutant::NeverRelays => run_with_lasting_fault,
+        | Mutant::NeverRelays => Scenario::Lasting,
         Mutant::WritesUntilEngineStalls
         | Mutant::MeasuresBacklogAtFlush
         | Mutant::LaggingFollowerTakesEntries
-        | Mutant::LaggingFollowerThrottles => run_with_overload,
+        | Mutant::LaggingFollowerThrottles => Scenario::Overload,
         Mutant::DamagedLeaderStays | Mutant::ScrubTrustsLeader | Mutant::ScrubTrustsSilence => {
-            run_with_corruption
+            Scenario::Corruption
         }
-        Mutant::WriteMovesAcrossSnapshot => run_with_corruption,
-        _ => run,
+        Mutant::WriteMovesAcrossSnapshot => Scenario::Corruption,
+        _ => Scenario::Main,
     }
 }
 
@@ -182,7 +177,7 @@ fn failure(mutant: Mutant, active: Option<Mutant>, seed: u64) -> Option<String> 
         seed,
         with_text: false,
     };
-    world(mutant)(options).failure
+    scenario(mutant).run(options).failure
 }
 
 /// Describes the seed that catches the mutant. Returns an error if there is no such seed, or if the

@@ -8,12 +8,7 @@
 //! these tests by the prefix `simulation_`.
 
 use kv_sim::backup::Tally;
-use kv_sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_corruption, run_with_forks, run_with_growth,
-    run_with_lasting_fault, run_with_leaderless, run_with_lying_gossip, run_with_overload,
-    run_with_regions, run_with_scale_out, run_with_searches,
-};
+use kv_sim::{Counts, Options, Outcome, Scenario};
 use rayon::prelude::*;
 
 /// From this many seeds on, every counted event must have happened at least once.
@@ -34,25 +29,20 @@ fn untraced(seed: u64) -> Options {
     }
 }
 
-/// Runs `count` seeds from `first` on all cores. `world` is the scenario's name for `make sim`.
+/// Runs `count` seeds from `first` on all cores.
 ///
 /// # Panics
 /// If a seed fails. The message contains the command that replays the seed with a trace.
-fn run_seeds(
-    scenario: fn(Options) -> Outcome,
-    world: Option<&str>,
-    first: u64,
-    count: u64,
-) -> Vec<Outcome> {
-    let world = world.map_or(String::new(), |name| format!(" WORLD={name}"));
+fn run_seeds(scenario: Scenario, first: u64, count: u64) -> Vec<Outcome> {
     let outcomes: Result<_, String> = (first..first + count)
         .par_bridge()
         .map(|seed| {
-            let outcome = scenario(untraced(seed));
+            let outcome = scenario.run(untraced(seed));
             match &outcome.failure {
                 None => Ok(outcome),
                 Some(reason) => Err(format!(
-                    "seed {seed}: {reason}\nreplay it with: make sim SEED={seed}{world}"
+                    "seed {seed}: {reason}\nreplay it with: {}",
+                    scenario.replay_command(seed)
                 )),
             }
         })
@@ -64,7 +54,7 @@ fn run_seeds(
 fn simulation_with_faults_keeps_all_invariants() {
     let seeds = setting("SEEDS", 4);
     let mut total = Counts::default();
-    for outcome in run_seeds(run, None, setting("FIRST_SEED", 1), seeds) {
+    for outcome in run_seeds(Scenario::Main, setting("FIRST_SEED", 1), seeds) {
         total.add(&outcome.counts);
     }
 
@@ -83,12 +73,12 @@ fn simulation_with_faults_keeps_all_invariants() {
 #[test]
 fn simulation_with_wrong_gossip_keeps_all_invariants() {
     let seeds = setting("LYING_SEEDS", 1);
-    let outcomes = run_seeds(run_with_lying_gossip, Some("lying-gossip"), 1, seeds);
+    let outcomes = run_seeds(Scenario::LyingGossip, 1, seeds);
     outcomes.par_iter().for_each(|outcome| {
         let seed = outcome.seed;
         assert_ne!(
             outcome.digest,
-            run(untraced(seed)).digest,
+            Scenario::Main.run(untraced(seed)).digest,
             "seed {seed}: the wrong gossip had no effect"
         );
     });
@@ -98,7 +88,7 @@ fn simulation_with_wrong_gossip_keeps_all_invariants() {
 #[test]
 fn simulation_adds_replicas_under_constant_writes() {
     let seeds = setting("GROWTH_SEEDS", 1);
-    for Outcome { seed, counts, .. } in run_seeds(run_with_growth, Some("growth"), 1, seeds) {
+    for Outcome { seed, counts, .. } in run_seeds(Scenario::Growth, 1, seeds) {
         let copied = counts.replication_factor_changes > 0 && counts.catch_up_pages_sent > 0;
         assert!(copied, "seed {seed}: nothing was copied");
     }
@@ -107,13 +97,13 @@ fn simulation_adds_replicas_under_constant_writes() {
 #[test]
 fn simulation_gives_new_nodes_their_share() {
     let seeds = setting("SCALE_OUT_SEEDS", 1);
-    run_seeds(run_with_scale_out, Some("scale-out"), 1, seeds);
+    run_seeds(Scenario::ScaleOut, 1, seeds);
 }
 
 #[test]
 fn simulation_builds_correct_indexes_on_a_live_table() {
     let seeds = setting("BACKFILL_SEEDS", 2);
-    let outcomes = run_seeds(run_with_backfill, Some("backfill"), 1, seeds);
+    let outcomes = run_seeds(Scenario::Backfill, 1, seeds);
     let built = outcomes.iter().any(|outcome| outcome.entries_built > 0);
     assert!(built, "no index was built");
 }
@@ -121,7 +111,7 @@ fn simulation_builds_correct_indexes_on_a_live_table() {
 #[test]
 fn simulation_restores_the_recorded_history() {
     let seeds = setting("BACKUP_SEEDS", 1);
-    let outcomes = run_seeds(run_with_backups, Some("backup"), 1, seeds);
+    let outcomes = run_seeds(Scenario::Backup, 1, seeds);
     let sum = |count: fn(&Tally) -> u64| {
         outcomes
             .iter()
@@ -152,7 +142,7 @@ fn simulation_restores_the_recorded_history() {
 #[test]
 fn simulation_keeps_the_backups_of_two_histories_apart() {
     let seeds = setting("BACKUP_SEEDS", 1).div_ceil(2);
-    let outcomes = run_seeds(run_with_forks, Some("forks"), 1, seeds);
+    let outcomes = run_seeds(Scenario::Forks, 1, seeds);
     let tallies = outcomes.iter().map(|outcome| outcome.backups);
     let forks: u64 = tallies.clone().map(|tally| tally.forks).sum();
     let discarded: u64 = tallies.map(|tally| tally.discarded_times_read).sum();
@@ -165,31 +155,31 @@ fn simulation_keeps_the_backups_of_two_histories_apart() {
 #[test]
 fn simulation_gives_background_work_its_guaranteed_share() {
     let seeds = setting("CONTENTION_SEEDS", 1);
-    run_seeds(run_with_contention, Some("contention"), 0, seeds);
+    run_seeds(Scenario::Contention, 0, seeds);
 }
 
 /// These seeds run the repair, the handoff and the scan for another region.
 #[test]
 fn simulation_divides_one_background_share_among_partitions() {
-    run_seeds(run_with_contention, Some("contention"), 6, 3);
+    run_seeds(Scenario::Contention, 6, 3);
 }
 
 #[test]
 fn simulation_keeps_three_regions_identical() {
     let seeds = setting("REGIONS_SEEDS", 1);
-    run_seeds(run_with_regions, Some("regions"), 1, seeds);
+    run_seeds(Scenario::Regions, 1, seeds);
 }
 
 #[test]
 fn simulation_holds_throughput_to_its_limit() {
     let seeds = setting("CAPACITY_SEEDS", 9);
-    run_seeds(run_with_capacity, Some("capacity"), 0, seeds);
+    run_seeds(Scenario::Capacity, 0, seeds);
 }
 
 #[test]
 fn simulation_keeps_the_causal_history_of_leaderless_tables() {
     let seeds = setting("LEADERLESS_SEEDS", 3);
-    let outcomes = run_seeds(run_with_leaderless, Some("leaderless"), 1, seeds);
+    let outcomes = run_seeds(Scenario::Leaderless, 1, seeds);
     let covered = outcomes.iter().fold([0; 5], |sums, outcome| {
         let t = outcome.leaderless;
         let own = [t.reads_with_siblings, t.hints, t.purges, t.moves, t.splits];
@@ -201,7 +191,7 @@ fn simulation_keeps_the_causal_history_of_leaderless_tables() {
 #[test]
 fn simulation_serves_all_requests_during_a_lasting_fault() {
     let seeds = setting("LASTING_SEEDS", 9);
-    run_seeds(run_with_lasting_fault, Some("lasting"), 0, seeds);
+    run_seeds(Scenario::Lasting, 0, seeds);
 }
 
 #[test]
@@ -210,26 +200,26 @@ fn simulation_uses_nodes_on_probation_when_another_stalls() {
     // In seed 352, the drained node is the leader, and must choose between the other two.
     // In seed 488, only the node on probation can accept a leaderless write.
     for seed in [37, 64, 352, 488] {
-        run_seeds(run_with_lasting_fault, Some("lasting"), seed, 1);
+        run_seeds(Scenario::Lasting, seed, 1);
     }
 }
 
 #[test]
 fn simulation_throttles_writes_before_an_engine_stalls() {
     let seeds = setting("OVERLOAD_SEEDS", 2);
-    run_seeds(run_with_overload, Some("overload"), 0, seeds);
+    run_seeds(Scenario::Overload, 0, seeds);
 }
 
 #[test]
 fn simulation_finds_corruption_and_keeps_serving() {
     let seeds = setting("CORRUPTION_SEEDS", 7);
-    run_seeds(run_with_corruption, Some("corruption"), 0, seeds);
+    run_seeds(Scenario::Corruption, 0, seeds);
 }
 
 #[test]
 fn simulation_searches_every_vector_once_while_partitions_split() {
     let seeds = setting("SEARCH_SEEDS", 1);
-    run_seeds(run_with_searches, Some("searches"), 1, seeds);
+    run_seeds(Scenario::Searches, 1, seeds);
 }
 
 #[test]
@@ -249,7 +239,7 @@ fn simulation_replays_a_seed_byte_for_byte() {
     let seeds = [2, 3, 5, 8].into_iter();
     for seed in seeds.take(setting("REPLAY_SEEDS", 1) as usize) {
         let traced = || {
-            run(Options {
+            Scenario::Main.run(Options {
                 seed,
                 with_text: true,
             })
