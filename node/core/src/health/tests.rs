@@ -117,12 +117,12 @@ fn the_probation_doubles_after_a_relapse() {
     for probation_us in [PROBATION_US, 2 * PROBATION_US] {
         cluster.syncs[0].0 = 300_000;
         cluster.run(5 * SECOND);
-        assert!(cluster.of(2).on_probation.is_empty());
+        assert_eq!(cluster.of(2).standing(NodeId(1)), Standing::Unfit);
         cluster.syncs[0].0 = 1_000;
         cluster.run(probation_us);
         assert_eq!(cluster.unhealthy(), [0; 0]);
         assert_eq!(cluster.of(2).avoided, [NodeId(1)].into());
-        assert_eq!(cluster.of(2).on_probation, [NodeId(1)].into());
+        assert_eq!(cluster.of(2).standing(NodeId(1)), Standing::OnProbation);
         cluster.run(6 * SECOND);
         assert!(cluster.of(2).avoided.is_empty());
     }

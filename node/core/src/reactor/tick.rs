@@ -149,3 +149,50 @@ impl Reactor {
             .tick(delay_us, guaranteed, has_served_reads);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::context::io::Input;
+    use crate::ids::GroupId;
+    use crate::meta::View;
+    use crate::reactor::fixtures;
+    use crate::store::backlog::{EngineBacklog, Pressure};
+
+    #[test]
+    fn an_impaired_node_transfers_all_its_leaders() {
+        for id in [GroupId::META, GroupId(5)] {
+            for is_impaired in [false, true] {
+                let mut reactor = fixtures::leader_of_three(id);
+                let monitor = &reactor.cx.config.health;
+                if is_impaired {
+                    monitor.on_damage("a block is corrupt");
+                }
+                monitor.tick(&View::default(), 0, reactor.cx.now);
+                reactor.on_tick();
+                let group = &reactor.cx.replicas[&id].group;
+                assert_eq!(group.is_transferring_leader(), is_impaired, "{id}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_leader_that_cannot_read_its_rows_transfers_at_once() {
+        let id = GroupId(5);
+        let mut reactor = fixtures::leader_of_three(id);
+        reactor.step([Input::Corrupt(id)], reactor.cx.now);
+        assert!(reactor.cx.replicas[&id].group.is_transferring_leader());
+    }
+
+    /// Throttled writes cause no flush, so a measurement at each flush would throttle forever.
+    #[test]
+    fn a_tick_measures_the_pressure_of_the_engine() {
+        let mut reactor = fixtures::sole_leader_of(5..6);
+        reactor.cx.engine_pressure = Pressure::FULL;
+        reactor.cx.config.health.on_engine_backlog(EngineBacklog {
+            level0_depth: 26,
+            ..EngineBacklog::default()
+        });
+        reactor.on_tick();
+        assert_eq!(reactor.cx.engine_pressure, Pressure(50));
+    }
+}

@@ -130,3 +130,29 @@ pub fn on_transfer_request(cx: &mut Context, snapshots: &Snapshots, transfer: &T
         cx.dirty.insert(id);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::ids::NodeId;
+    use crate::reactor::fixtures;
+
+    #[test]
+    fn ignores_a_request_to_transfer_to_an_avoided_node() {
+        let id = GroupId(5);
+        let mut reactor = fixtures::leader_of_three(id);
+        let cx = &mut reactor.cx;
+        Arc::make_mut(&mut cx.health).avoided.insert(NodeId(2));
+        for (replica, expected) in [(2, false), (3, true)] {
+            let transfer = TransferLeader {
+                group: id.0,
+                term: 1,
+                replica,
+            };
+            on_transfer_request(cx, &reactor.snapshots, &transfer);
+            assert_eq!(cx.replicas[&id].group.is_transferring_leader(), expected);
+        }
+    }
+}

@@ -295,6 +295,20 @@ mod tests {
     use crate::reactor::fixtures;
     use crate::wire::{self, Frame};
 
+    /// Removes the outputs, and returns the reports among them with their receivers.
+    fn take_reports(cx: &mut Context) -> Vec<(NodeId, NodeReport)> {
+        let mut reports = Vec::new();
+        for output in std::mem::take(&mut cx.outbox.outputs) {
+            if let Output::Send { to, frame, .. } = output
+                && let Ok(Frame::Message { kind, .. }) = wire::decode(&frame, |_| true)
+                && let PeerMessage::NodeReport(report) = kind
+            {
+                reports.push((to, report));
+            }
+        }
+        reports
+    }
+
     #[test]
     fn only_a_confirmed_leader_gets_the_groups() {
         let mut state = MetaState::default();
@@ -314,22 +328,31 @@ mod tests {
         let mut report = |leader: Option<u64>, is_silent| {
             let cx = &mut reactor.cx;
             cx.view = Arc::new(view.with_meta_leader(leader.map(NodeId), is_silent));
+            // Only the call with a silent leader repeats the previous leader.
+            assert_eq!(reactor.reporter.follow_meta_leader(cx), !is_silent);
             let (snapshots, meta_client) = (&reactor.snapshots, &reactor.meta_client);
             reactor.reporter.report(cx, snapshots, meta_client, vec![]);
             let mut groups = [None; 3];
-            for output in std::mem::take(&mut cx.outbox.outputs) {
-                if let Output::Send { to, frame, .. } = output
-                    && let Ok(Frame::Message { kind, .. }) = wire::decode(&frame, |_| true)
-                    && let PeerMessage::NodeReport(report) = kind
-                {
-                    groups[to.0 as usize - 2] = Some(report.groups.len());
-                }
+            for (to, report) in take_reports(cx) {
+                groups[to.0 as usize - 2] = Some(report.groups.len());
             }
             groups
         };
         assert_eq!(report(Some(3), false), [0, 2, 0].map(Some));
         assert_eq!(report(Some(3), true), [Some(2); 3]);
+        assert_eq!(report(Some(4), false), [0, 0, 2].map(Some));
         assert_eq!(report(None, false), [Some(2); 3]);
+    }
+
+    #[test]
+    fn an_avoided_node_asks_the_scheduler_for_no_leaders() {
+        let mut reactor = fixtures::sole_leader_of(5..6);
+        let (cx, reporter) = (&mut reactor.cx, &mut reactor.reporter);
+        for (avoided, expected) in [(2, false), (1, true)] {
+            Arc::make_mut(&mut cx.health).avoided = [NodeId(avoided)].into();
+            reporter.send_report_to(cx, [NodeId(3)].into(), &[], &[]);
+            assert_eq!(take_reports(cx)[0].1.evicts_leaders, expected);
+        }
     }
 
     #[test]

@@ -225,3 +225,24 @@ impl Lease {
         !(grant.may_close && self.rate() == 0.0 && self.balance.abs() < EPSILON)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::capacity::LimitKind;
+
+    const LIMIT: Limit = Limit {
+        kind: LimitKind::Provisioned,
+        rate: 100.0,
+        is_enforced: true,
+    };
+
+    #[test]
+    fn uses_its_share_of_the_rate_while_no_leader_responds() {
+        let mut lease = Lease::new(LIMIT, 0.25, 0);
+        lease.offer(1000.0);
+        assert!(lease.ask_if_low(0));
+        let report = lease.report(BucketId::default(), FALLBACK_AFTER_US + SECOND_US);
+        assert_eq!(report.unwrap().claimed, 25.0);
+    }
+}

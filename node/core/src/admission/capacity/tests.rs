@@ -13,7 +13,9 @@ use crate::meta::wire::{
     Change, Configure, CreateTable, MetaRejection, ScaleUnits, SetAutoScaling, TableName,
 };
 use crate::time::{Now, TICK_US};
-use crate::wire::capacity::{UnitUsage, UsageReport};
+use crate::wire::capacity::{
+    BucketId, CapacityRequest, Grant, LeaseReport, UnitUsage, UsageReport,
+};
 
 /// The keyspaces of the fixture.
 const TABLE: u64 = 1;
@@ -183,6 +185,66 @@ fn an_idle_node_stops_sending_once_the_bucket_is_full_again() {
         }
     }
     assert!((100..=102).contains(&last_request_s), "{last_request_s}");
+}
+
+/// Returns what the leader of term 2 grants to a node that wants 50 units of the table, after the
+/// leader of term 1 has announced that the bucket holds `heard_level`.
+fn grant_after_election(heard_level: f64) -> Grant {
+    let report = LeaseReport {
+        bucket: BucketId {
+            keyspace: TABLE,
+            ..BucketId::default()
+        },
+        wanted: 50.0,
+        demand: 50.0,
+        heard_term: 1,
+        heard_level,
+        ..LeaseReport::default()
+    };
+    let request = CapacityRequest {
+        sequence: 1,
+        leases: vec![report],
+        ..CapacityRequest::default()
+    };
+    let state = node(Enforcement::All, 0).state;
+    let response = Broker::default().on_request(&state, 2, NodeId(1), &request, 0);
+    response.unwrap().grants[0]
+}
+
+#[test]
+fn an_election_does_not_refill_a_bucket() {
+    assert_eq!(grant_after_election(20.0).tokens, 20.0);
+}
+
+/// Otherwise a small rate would starve many nodes.
+#[test]
+fn a_grant_may_be_less_than_a_unit() {
+    assert_eq!(grant_after_election(0.5).tokens, 0.5);
+}
+
+#[test]
+fn a_repeated_response_adds_no_tokens() {
+    let admitted = |responses| {
+        let node = node(Enforcement::Limits, 50);
+        let demand = Demand {
+            keyspace: NEIGHBOUR,
+            direction: Direction::Read,
+            shape: Shape::Items,
+            items: 1,
+            units_min: 1.0,
+        };
+        let reserve = |_| node.quotas.reserve(&node.state, demand, 0).unwrap().0;
+        let mut batch: Vec<_> = (0..99).map(reserve).collect();
+        let request = node.quotas.next_request(1, 0).unwrap();
+        let mut broker = node.broker.lock();
+        let response = broker.on_request(&node.state, 1, NodeId(1), &request, 0);
+        let response = response.unwrap();
+        (0..responses).for_each(|_| node.quotas.on_response(&node.state, 1, &response, 0));
+        let polled = batch.iter_mut().map(|r| r.poll(0, Waker::noop()));
+        let admitted = polled.filter(|admission| matches!(admission, Admission::Admitted { .. }));
+        admitted.count()
+    };
+    assert_eq!([1, 2].map(admitted), [25, 25]);
 }
 
 #[test]
