@@ -1,5 +1,8 @@
 //! Deliberate bugs, enabled one at a time to prove that the simulator catches them.
 //!
+//! A mutant belongs here if its bug loses data, returns wrong data or costs a quorum. Unit tests
+//! cover the bugs of scheduling and speed.
+//!
 //! Without the `mutants` feature, every check is a constant `false` and the compiler removes the
 //! faulty code.
 
@@ -28,32 +31,10 @@ mutants! {
     CommitsDeposedCommand,
     /// Grants votes right after a restart.
     VotesWithinLeaseAfterRestart,
-    /// Keeps the leaders on a node that is unhealthy.
-    UnhealthyNodeKeepsLeaders,
-    /// Moves all leaders off an unhealthy node except that of the metadata.
-    UnhealthyNodeKeepsMetadata,
-    /// Treats a node on probation like one that is still unhealthy.
-    ProbationCountsAsUnhealthy,
-    /// Lets the scheduler return leaders to an unhealthy node.
-    BalancesOntoUnhealthyNode,
-    /// Finds a node unhealthy although its peers are as slow.
-    SlownessIgnoresPeers,
-    /// Sends frames on a broken link instead of through another node.
-    NeverRelays,
-    /// The engine's backlog throttles nothing, so the engine stalls and blocks the reactors.
-    WritesUntilEngineStalls,
-    /// The engine's backlog is measured only at a flush, so throttling never ends.
-    MeasuresBacklogAtFlush,
-    /// A follower takes entries however far its engine is behind.
-    LaggingFollowerTakesEntries,
-    /// The backlog of one follower throttles writes that the other replicas could commit.
-    LaggingFollowerThrottles,
     /// Treats an attempt that was abandoned for a new leader as if it had no effect.
     AbandonedAttemptIsCertain,
     /// Treats a write that a proxy has already sent to another node like a new one.
     ProxyRetryIsCertain,
-    /// Keeps the leadership of a group whose rows it cannot read, if the other voters are damaged.
-    DamagedLeaderStays,
     /// Takes the leader's checksum for the right one.
     ScrubTrustsLeader,
     /// Counts a replica that does not respond to a scrub as correct.
@@ -74,8 +55,6 @@ mutants! {
     ConfirmsInstallByEarlierFlush,
     /// Confirms a small install that failed on a full disk together with the others.
     ConfirmsFailedInstall,
-    /// Keeps no catch-up log of the entries that are written during a snapshot transfer.
-    KeepsNoCatchUpLog,
     /// Resumes lease reads after an aborted leader transfer.
     LeaseAfterAbortedTransfer,
     /// Commits an entry on a majority although a follower that lacks it holds a follower lease.
@@ -104,8 +83,6 @@ mutants! {
     RestartKeepsOrigin,
     /// Rejects writes while the deduplication table is full, although only a write prunes it.
     DedupTableStaysFull,
-    /// Derives deadlines from the local wall clock and ignores the partition's HLC.
-    DeadlinesFromWallClock,
     /// Applies global index entries without comparing their versions.
     AppliesOlderEntries,
     /// The page of a vector search continues after the last row that it kept instead of scanned.
@@ -151,8 +128,6 @@ mutants! {
     PagesFromLiveMetadata,
     /// Gives a partition a new definition of its table only when the partition is driven.
     IdlePartitionMissesDefinition,
-    /// Keeps reporting its groups to the first metadata leader that it has known.
-    ReportsToDeposedLeader,
     /// Grants the restart lock although a group would lose its quorum.
     RestartLockBelowQuorum,
     /// A new metadata leader ignores the restart lock that its predecessor granted.
@@ -168,10 +143,6 @@ mutants! {
     TruncatesPastTombstones,
     /// Adds a new index as a change log consumer while an intent without an old item image exists.
     AddsConsumerDespiteIntents,
-    /// Lets the share of background work fall below the guaranteed share.
-    BackgroundStarves,
-    /// Runs background work at full speed while it delays clients.
-    BackgroundIgnoresContention,
     /// Keeps the stored version if another region's version has the same clock.
     TieKeepsLocal,
     /// Sends replicated changes on to the other regions.
@@ -218,18 +189,6 @@ mutants! {
     IgnoresOtherHistory,
     /// Deletes the objects of a backup that belongs to a timeline that the cluster has left.
     DeletesInheritedObjects,
-    /// A new metadata leader starts every token bucket full.
-    ElectionRefillsBurst,
-    /// A node takes the tokens of a duplicated grant a second time.
-    RepeatedGrantCountsTwice,
-    /// A node forgets what its requests have cost beyond its tokens.
-    ForgivesDebt,
-    /// Rounds grants down to whole capacity units, so that a small rate starves many nodes.
-    GrantsWholeUnits,
-    /// A node gets no tokens while no metadata leader responds.
-    StopsWithoutLeader,
-    /// Every node uses the whole rate while no metadata leader responds.
-    FullRateWithoutLeader,
     /// A replica returns a new dot before it has synced it.
     SendsDotBeforeSync,
     /// Numbers dots per row, so that the numbers start again after a purge.

@@ -34,12 +34,8 @@ mutants! {
     RollsOnOwnTemplate,
     /// Treats a pod on an unreachable Kubernetes node as dead.
     TakesUnknownForDead,
-    /// Writes the status in every reconcile, even if it is unchanged.
-    WritesUnchangedStatus,
     /// Counts the load of rebalancing toward the recommended number of nodes.
     RecommendsDuringMoves,
-    /// Lowers the recommended number of nodes until they are full.
-    RecommendsWithoutMargin,
 }
 
 #[cfg(feature = "mutants")]

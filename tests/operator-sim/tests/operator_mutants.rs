@@ -21,10 +21,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
 /// Runs one seed of the mutant's scenario with the bug `active`, and returns the failure, if any.
 fn failure(mutant: Mutant, active: Option<Mutant>, seed: u64) -> Option<String> {
     activate(active);
-    if matches!(
-        mutant,
-        Mutant::RecommendsDuringMoves | Mutant::RecommendsWithoutMargin
-    ) {
+    if mutant == Mutant::RecommendsDuringMoves {
         return kv_operator_sim::autoscaling::run(seed).err();
     }
     let options = Options {

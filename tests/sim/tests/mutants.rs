@@ -31,13 +31,7 @@ fn seeds_max(mutant: Mutant) -> u64 {
 /// running the seeds before it. If it no longer catches the mutant, all other seeds are tried.
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
-        Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => 0,
-        Mutant::WritesUntilEngineStalls
-        | Mutant::MeasuresBacklogAtFlush
-        | Mutant::MovesWithoutJointQuorum
-        | Mutant::BalancesOntoUnhealthyNode
-        | Mutant::ReportsToDeposedLeader
-        | Mutant::DamagedLeaderStays
+        Mutant::MovesWithoutJointQuorum
         | Mutant::SkipsStartCheck
         | Mutant::SnapshotIndexMismatch
         | Mutant::DeletesInheritedObjects
@@ -63,31 +57,26 @@ fn likely_seed(mutant: Mutant) -> u64 {
         | Mutant::EvaluatesBeforeOwnTerm
         | Mutant::IntentsLostAtSplit => 3,
         Mutant::CheckpointMissesChild
-        | Mutant::NeverRelays
-        | Mutant::GrantsWholeUnits
         | Mutant::LearnerTakesHints
         | Mutant::SplitReplayedOverChild
         | Mutant::PurgesTombstonesEarly => 4,
         Mutant::StampsBelowRemote
-        | Mutant::StopsWithoutLeader
         | Mutant::ReadsPastIntents
         | Mutant::PagesFromLiveMetadata
         | Mutant::BatchKeepsOneRequestId => 5,
         Mutant::ServesAfterLease | Mutant::ScrubTrustsSilence => 6,
-        Mutant::SlownessIgnoresPeers => 8,
         Mutant::TrustsRolledBackRegion => 9,
         Mutant::AddsConsumerDespiteIntents => 10,
         Mutant::SkipsDeleteOfAbsent | Mutant::PurgesByAge | Mutant::AcceptsBelowHorizon => 12,
         Mutant::LeaseAfterAbortedTransfer | Mutant::HorizonWithoutChild => 13,
         Mutant::CopiesBeforeEpoch => 14,
-        Mutant::DeadlinesFromWallClock => 17,
         Mutant::RestartLockBelowQuorum => 19,
         Mutant::WritesAfterStreamEnd => 23,
         Mutant::DedupTableStaysFull => 25,
         Mutant::RequestIdsLostAtSplit => 29,
         Mutant::BackfillsBeforeAllFeeds => 31,
         Mutant::LeaseKeptOverSplit => 32,
-        Mutant::NoScanAfterRemoval | Mutant::ProbationCountsAsUnhealthy => 37,
+        Mutant::NoScanAfterRemoval => 37,
         Mutant::TransfersWithFollowerLeases | Mutant::TieKeepsLocal => 39,
         Mutant::VotesWithinLeaseAfterRestart => 42,
         Mutant::ServesBelowHorizon => 44,
@@ -101,14 +90,12 @@ fn likely_seed(mutant: Mutant) -> u64 {
 /// Returns the scenario in which the mutant has an effect.
 fn scenario(mutant: Mutant) -> Scenario {
     match mutant {
-        Mutant::KeepsNoCatchUpLog => Scenario::Growth,
         Mutant::SearchResumesAtBestRow | Mutant::PageEndsAtSplit => Scenario::Searches,
         Mutant::LogsNothingDuringBackfill
         | Mutant::LogsNoOldItems
         | Mutant::BackfillsOnePage
         | Mutant::TruncatesPastTombstones
         | Mutant::AddsConsumerDespiteIntents => Scenario::Backfill,
-        Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => Scenario::Contention,
         Mutant::TieKeepsLocal
         | Mutant::EchoesReplicated
         | Mutant::StampsBelowRemote
@@ -132,12 +119,6 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::AcceptsLateLoads
         | Mutant::ExpiresAnchorScan => Scenario::Backup,
         Mutant::IgnoresOtherHistory | Mutant::DeletesInheritedObjects => Scenario::Forks,
-        Mutant::ElectionRefillsBurst
-        | Mutant::RepeatedGrantCountsTwice
-        | Mutant::ForgivesDebt
-        | Mutant::GrantsWholeUnits
-        | Mutant::StopsWithoutLeader
-        | Mutant::FullRateWithoutLeader => Scenario::Capacity,
         Mutant::SendsDotBeforeSync
         | Mutant::CounterRestartsAfterPurge
         | Mutant::VectorsWithoutDots
@@ -152,20 +133,9 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::MovesWithoutJointQuorum
         | Mutant::CopiesBeforeEpoch
         | Mutant::FiltersBeforeMerge => Scenario::Leaderless,
-        Mutant::UnhealthyNodeKeepsLeaders
-        | Mutant::UnhealthyNodeKeepsMetadata
-        | Mutant::ProbationCountsAsUnhealthy
-        | Mutant::BalancesOntoUnhealthyNode
-        | Mutant::SlownessIgnoresPeers
-        | Mutant::NeverRelays => Scenario::Lasting,
-        Mutant::WritesUntilEngineStalls
-        | Mutant::MeasuresBacklogAtFlush
-        | Mutant::LaggingFollowerTakesEntries
-        | Mutant::LaggingFollowerThrottles => Scenario::Overload,
-        Mutant::DamagedLeaderStays | Mutant::ScrubTrustsLeader | Mutant::ScrubTrustsSilence => {
-            Scenario::Corruption
-        }
-        Mutant::WriteMovesAcrossSnapshot => Scenario::Corruption,
+        Mutant::ScrubTrustsLeader
+        | Mutant::ScrubTrustsSilence
+        | Mutant::WriteMovesAcrossSnapshot => Scenario::Corruption,
         _ => Scenario::Main,
     }
 }

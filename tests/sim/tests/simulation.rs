@@ -84,7 +84,7 @@ fn simulation_with_wrong_gossip_keeps_all_invariants() {
     });
 }
 
-/// With the mutant `KeepsNoCatchUpLog`, no new replica of such a partition ever catches up.
+/// Without a catch-up log, no new replica of such a partition ever catches up.
 #[test]
 fn simulation_adds_replicas_under_constant_writes() {
     let seeds = setting("GROWTH_SEEDS", 1);

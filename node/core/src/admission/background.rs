@@ -18,7 +18,6 @@
 //! To add a kind of work, add a variant to [`Work`], report its steps to [`Scheduler::advance`],
 //! and ask [`Scheduler::admits`] before each step. Retry a rejected step on the next tick.
 
-use crate::mutants::{Mutant, active};
 use crate::time::TICK_US;
 
 /// The guaranteed share if the cluster settings have none, in percent.
@@ -146,13 +145,12 @@ impl Scheduler {
         let latency_us = std::mem::take(&mut self.write_latency_us);
         let is_contended = latency_us > writes * WRITE_LATENCY_MAX_US
             || delay_us > TICK_DELAY_MAX_US && (has_served_reads() || writes > 0);
-        let share = if is_contended && !active(Mutant::BackgroundIgnoresContention) {
+        let share = if is_contended {
             self.share_percent.saturating_sub(DECREASE_PERCENT)
         } else {
             self.share_percent + INCREASE_PERCENT
         };
         let guaranteed = match guaranteed_percent {
-            0..100 if active(Mutant::BackgroundStarves) => 1,
             0 => GUARANTEED_PERCENT_DEFAULT,
             percent => percent,
         };

@@ -10,7 +10,6 @@
 use super::Context;
 use crate::admission::AdmissionState;
 use crate::ids::{GroupId, NodeId, ReplicaId};
-use crate::mutants::{Mutant, active};
 use crate::store::backlog::Pressure;
 
 impl Context {
@@ -51,9 +50,7 @@ impl Context {
             .map(|node| health.peer_pressures.get(node).copied().unwrap_or_default())
             .collect();
         pressures.sort_unstable();
-        if !active(Mutant::LaggingFollowerThrottles) {
-            pressures.truncate(nodes.len() / 2 + 1);
-        }
+        pressures.truncate(nodes.len() / 2 + 1);
         pressures.into_iter().fold(self.engine_pressure, Ord::max)
     }
 }

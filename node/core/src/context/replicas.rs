@@ -273,9 +273,7 @@ impl Context {
         };
         for (id, replica) in &mut self.replicas {
             let group = &mut replica.group;
-            if !group.may_propose()
-                || *id == GroupId::META && active(Mutant::UnhealthyNodeKeepsMetadata)
-            {
+            if !group.may_propose() {
                 continue;
             }
             // A replica that is leaving would pass the leadership on again.
@@ -312,9 +310,7 @@ impl Context {
                 .map(|node| self.health.standing(node))
         };
         let next = others.min_by_key(|it| (Reverse(standing(*it)), *it < group.replica, *it));
-        if let Some(to) =
-            next.filter(|_| group.may_propose() && !active(Mutant::DamagedLeaderStays))
-        {
+        if let Some(to) = next.filter(|_| group.may_propose()) {
             replica.leaders.transfer(group, to, Some(Reason::Unhealthy));
             self.dirty.insert(id);
         }

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use crate::ids::GroupId;
-use crate::mutants::{Mutant, active};
 use crate::time::{HlcTimestamp, Now};
 
 /// The maximum number of cached partitions. Evicting one costs one more rejected request.
@@ -51,7 +50,7 @@ impl PartitionClocks {
         self.by_group.remove(&group);
         let is_behind = time.wall_ms() + BEHIND_MS < now.wall_ms;
         let is_right = !is_behind && time <= HlcTimestamp::from_wall(now.wall_ms);
-        if is_right || active(Mutant::DeadlinesFromWallClock) {
+        if is_right {
             return;
         }
         if self.by_group.len() >= GROUPS_MAX {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::Symptom;
 use super::links::UNRELIABLE_FAILURES;
-use crate::mutants::{Mutant, active};
 use crate::store::backlog::Pressure;
 use crate::time::TICK_US;
 use crate::wire::health::{Measure, Measures};
@@ -175,5 +174,5 @@ pub(super) fn has_lagging_engine(own: &Measures, peers: &[Measures]) -> bool {
 
 fn is_majority(votes: impl Iterator<Item = bool>) -> bool {
     let margin: i64 = votes.map(|vote| if vote { 1 } else { -1 }).sum();
-    margin > 0 || active(Mutant::SlownessIgnoresPeers)
+    margin > 0
 }

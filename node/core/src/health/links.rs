@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Assessment, REPORTED_AFTER_US};
 use crate::ids::NodeId;
-use crate::mutants::{Mutant, active};
 use crate::store::backlog::Pressure;
 use crate::wire::health::{Measures, Probe};
 
@@ -185,7 +184,6 @@ impl Links {
         // The relays for different peers differ, which spreads the work.
         let best = candidates.min_by_key(|(peer, probe)| (probe.is_avoided, peer.0 ^ to.0));
         best.map(|(peer, _)| peer)
-            .filter(|_| !active(Mutant::NeverRelays))
     }
 
     /// Returns the part of the assessment that concerns the peers.

@@ -34,7 +34,6 @@ use crate::events::{Event, Kind, Reason};
 use crate::ids::NodeId;
 use crate::meta::View;
 use crate::meta::records::NodeState;
-use crate::mutants::{Mutant, active};
 use crate::store::backlog::{EngineBacklog, Pressure};
 use crate::time::Now;
 use crate::wire::health::{Measures, Probe};
@@ -129,7 +128,7 @@ impl Assessment {
     pub fn standing(&self, node: NodeId) -> Standing {
         if !self.avoided.contains(&node) {
             Standing::Healthy
-        } else if self.on_probation.contains(&node) && !active(Mutant::ProbationCountsAsUnhealthy) {
+        } else if self.on_probation.contains(&node) {
             Standing::OnProbation
         } else {
             Standing::Unfit

@@ -6,7 +6,6 @@ use super::Reactor;
 use crate::admission::background::Work;
 use crate::context::tick_sets::poll_ticks;
 use crate::meta_client::requests::has_live_metadata_replica;
-use crate::mutants::{Mutant, active};
 use crate::replica::backpressure::tick_backpressure;
 use crate::replica::heartbeats::tick_groups;
 use crate::replica::membership::drive_members;
@@ -43,9 +42,7 @@ impl Reactor {
         self.cx.compare_clocks();
         if self.cx.admission.clock_ahead || self.cx.is_shutting_down || is_full {
             self.cx.transfer_all_leaders();
-        } else if (self.cx.health.is_impaired() || self.cx.health.has_lagging_engine)
-            && !active(Mutant::UnhealthyNodeKeepsLeaders)
-        {
+        } else if self.cx.health.is_impaired() || self.cx.health.has_lagging_engine {
             self.cx.transfer_leaders_to_healthy_nodes();
         }
         if self.lifecycle.end_deferral(&self.cx) {
@@ -88,9 +85,7 @@ impl Reactor {
         monitor.on_reactor_tick(config.reactor, self.reporter.cpu_us, now_us);
         self.cx.health = Arc::clone(&monitor.assessment());
         self.cx.gateway.health = self.cx.health.clone();
-        if !active(Mutant::MeasuresBacklogAtFlush) {
-            self.cx.refresh_engine_pressure();
-        }
+        self.cx.refresh_engine_pressure();
     }
 
     /// Runs the metadata client, the metadata leader's control loops and the reports.

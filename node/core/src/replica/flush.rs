@@ -160,9 +160,6 @@ impl FlushPolicy {
             current.is_some_and(|current| current.group.replica == *replica)
         });
         let applied: Vec<(GroupId, u64)> = remaining.map(|(id, _, index)| (id, index)).collect();
-        if active(Mutant::MeasuresBacklogAtFlush) {
-            cx.refresh_engine_pressure();
-        }
         cx.counts.flushes += 1;
         for (group, index) in &applied {
             truncate(cx, snapshots, *group, *index);

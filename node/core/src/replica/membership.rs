@@ -6,7 +6,6 @@ use crate::context::Context;
 use crate::events::Reason;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::Member;
-use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
 use crate::partition::membership::{can_add_learner, context};
 use crate::scheduler::step::{Step, next_step};
@@ -112,8 +111,7 @@ pub fn on_transfer_request(cx: &mut Context, snapshots: &Snapshots, transfer: &T
     // Probes tell of an unhealthy node up to a second before its report reaches the scheduler.
     let is_avoided = group
         .node_of_replica(to)
-        .is_some_and(|node| cx.health.avoided.contains(&node))
-        && !active(Mutant::BalancesOntoUnhealthyNode);
+        .is_some_and(|node| cx.health.avoided.contains(&node));
     let may = group.is_leader()
         && !is_avoided
         && group.term() == transfer.term

@@ -13,7 +13,6 @@ use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::records::TableState;
 use crate::meta::wire::{ConsumerReport, DiskMark, GroupReport, NodeReport};
 use crate::meta_client::MetadataClient;
-use crate::mutants::{Mutant, active};
 use crate::partition::membership::{highest_replica, members};
 use crate::replica::snapshot::Snapshots;
 use crate::wire::{PeerMessage, Target};
@@ -42,12 +41,7 @@ impl Reporter {
     /// Returns whether the view names another metadata leader than in the last tick. That leader
     /// cannot schedule before it has the reports.
     pub fn follow_meta_leader(&mut self, cx: &Context) -> bool {
-        let is_new = self.meta_leader != cx.view.meta_leader
-            && !(self.meta_leader.is_some() && active(Mutant::ReportsToDeposedLeader));
-        if is_new {
-            self.meta_leader = cx.view.meta_leader;
-        }
-        is_new
+        std::mem::replace(&mut self.meta_leader, cx.view.meta_leader) != cx.view.meta_leader
     }
 
     /// Reports to every node that may lead the metadata that this node is alive, so that no leader
@@ -70,7 +64,7 @@ impl Reporter {
         for group in &groups {
             self.note_heat_reported(GroupId(group.group));
         }
-        let others = &meta_client.leader_candidates(cx) - &self.receivers(cx, meta_client);
+        let others = &meta_client.leader_candidates(cx) - &meta_client.report_receivers(cx);
         self.send_report_to(cx, others, &[], &marks);
         for page in report_pages(&groups) {
             self.send_report(cx, meta_client, page, &std::mem::take(&mut marks));
@@ -148,13 +142,6 @@ impl Reporter {
         }
     }
 
-    fn receivers(&self, cx: &Context, meta_client: &MetadataClient) -> BTreeSet<NodeId> {
-        match self.meta_leader {
-            Some(leader) if active(Mutant::ReportsToDeposedLeader) => [leader].into(),
-            _ => meta_client.report_receivers(cx),
-        }
-    }
-
     fn send_report(
         &mut self,
         cx: &mut Context,
@@ -162,7 +149,7 @@ impl Reporter {
         groups: &[GroupReport],
         marks: &[DiskMark],
     ) {
-        let receivers = self.receivers(cx, meta_client);
+        let receivers = meta_client.report_receivers(cx);
         self.send_report_to(cx, receivers, groups, marks);
     }
 
@@ -174,8 +161,7 @@ impl Reporter {
         marks: &[DiskMark],
     ) {
         let low_space = cx.low_space_backoff.is_in_effect(cx.now.mono_us);
-        let is_avoided = cx.health.avoided.contains(&cx.config.node)
-            && !active(Mutant::BalancesOntoUnhealthyNode);
+        let is_avoided = cx.health.avoided.contains(&cx.config.node);
         let node = cx.view.node(cx.config.node);
         let is_news = cx.config.reactor == 0 && node.is_some_and(|node| node.damage.is_none());
         let damage = cx.health.damage.clone().filter(|_| is_news);

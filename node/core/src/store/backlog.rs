@@ -7,7 +7,6 @@
 
 use std::ops::Range;
 
-use crate::mutants::{Mutant, active};
 use crate::time::Now;
 
 /// For each measure: the values at which throttling begins, and at which it is complete.
@@ -33,9 +32,6 @@ pub struct EngineBacklog {
 impl EngineBacklog {
     /// Returns the pressure of the measure that is furthest behind.
     pub fn pressure(self) -> Pressure {
-        if active(Mutant::WritesUntilEngineStalls) {
-            return Pressure::NONE;
-        }
         let percent = |value: u64, range: Range<u64>| {
             value.saturating_sub(range.start).saturating_mul(100) / (range.end - range.start)
         };
@@ -66,7 +62,7 @@ impl Pressure {
 
     /// Whether the node's replicas take no more data from other nodes.
     pub fn rejects_entries(self) -> bool {
-        self >= Pressure::REJECTS_ENTRIES && !active(Mutant::LaggingFollowerTakesEntries)
+        self >= Pressure::REJECTS_ENTRIES
     }
 }
 

@@ -26,7 +26,6 @@ use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use crate::metrics::Metrics;
-use crate::mutants::{Mutant, active};
 use crate::platform::kubernetes::api::{CACHE_LAG_MAX, call};
 use crate::platform::kubernetes::{Error, names};
 
@@ -153,8 +152,7 @@ impl<S: Status> StatusWriter<S> {
             + DeserializeOwned,
     {
         let was_overwritten = self.was_overwritten(object);
-        let is_doubtful =
-            self.is_unsure || was_overwritten || active(Mutant::WritesUnchangedStatus);
+        let is_doubtful = self.is_unsure || was_overwritten;
         if is_doubtful || self.get().or(object.status()) != Some(status) {
             self.is_unsure = true;
             put((client, metrics), object, status).await?;

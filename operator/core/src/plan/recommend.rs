@@ -186,12 +186,7 @@ impl Recommender {
         let next = if self.consecutive >= RAISE_INTERVALS && is_high {
             sample.round_up(sustained / RAISE_TO).max(recommended)
         } else if self.loads.len() == LOWER_INTERVALS {
-            let target = if active(Mutant::RecommendsWithoutMargin) {
-                1.0
-            } else {
-                LOWER_TO
-            };
-            sample.round_up(peak / target).min(recommended)
+            sample.round_up(peak / LOWER_TO).min(recommended)
         } else {
             recommended
         };

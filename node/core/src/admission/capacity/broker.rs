@@ -10,7 +10,6 @@ use super::limits::{Limit, equal_share, limits_of};
 use super::{EPSILON, SECOND_US, seconds};
 use crate::ids::NodeId;
 use crate::meta::MetaState;
-use crate::mutants::{Mutant, active};
 use crate::wire::capacity::{
     BucketId, CapacityRequest, CapacityResponse, Grant, LeaseReport, amount,
 };
@@ -83,7 +82,7 @@ impl Bucket {
 
     /// Corrects the initial level, because an earlier leader has announced a lower one.
     fn inherit(&mut self, level: f64) {
-        if level < self.initial_level && !active(Mutant::ElectionRefillsBurst) {
+        if level < self.initial_level {
             let level = level.max(-OVERDRAFT_SECONDS * self.limit.rate);
             self.add(level - self.initial_level);
             self.initial_level = level;
@@ -106,18 +105,15 @@ impl Bucket {
         let (rate, wanted) = (self.limit.rate, amount(report.wanted));
         let share = demand / self.demand.max(EPSILON);
         let available = self.level.max(0.0) * if self.demand > rate { share } else { 1.0 };
-        let mut tokens = wanted.min(available);
+        let tokens = wanted.min(available);
         let is_short = tokens < wanted - EPSILON;
         let is_scarce = is_short && self.level - tokens < EMPTY_SECONDS * rate;
         // The trickle borrows from the refill of the next second.
-        let mut trickle = if is_short {
+        let trickle = if is_short {
             (share * rate).min(self.level - tokens + rate).max(0.0)
         } else {
             0.0
         };
-        if active(Mutant::GrantsWholeUnits) {
-            (tokens, trickle) = (tokens.floor(), trickle.floor());
-        }
         self.add(-tokens - trickle);
         let may_close = has_other_users || self.is_full();
         let holder = Holder {

@@ -6,7 +6,6 @@
 
 use super::limits::Limit;
 use super::{EPSILON, SECOND_US, seconds};
-use crate::mutants::{Mutant, active};
 use crate::wire::capacity::{BucketId, Grant, LeaseReport, amount};
 
 /// The seconds of demand that a node asks for. They last until its next periodic request.
@@ -104,17 +103,10 @@ impl Lease {
         self.refilled_at_us = from_us.max(now_us);
         let trickled_us = now_us.min(self.trickle_until_us).saturating_sub(from_us);
         let mut tokens = self.trickle * seconds(trickled_us);
-        if let Some(asked_at_us) = self.asked_at_us
-            && !active(Mutant::StopsWithoutLeader)
-        {
+        if let Some(asked_at_us) = self.asked_at_us {
             let silent_from_us = (asked_at_us + FALLBACK_AFTER_US).max(self.trickle_until_us);
             let silent_us = now_us.saturating_sub(silent_from_us.max(from_us));
-            let share = if active(Mutant::FullRateWithoutLeader) {
-                1.0
-            } else {
-                self.share
-            };
-            tokens += share * self.limit.rate * seconds(silent_us);
+            tokens += self.share * self.limit.rate * seconds(silent_us);
         }
         let room = self.target() - self.balance;
         self.receive(tokens.min(room.max(0.0)));
@@ -186,9 +178,6 @@ impl Lease {
     pub fn report(&mut self, bucket: BucketId, now_us: u64) -> Option<LeaseReport> {
         self.asked_at_us?;
         self.refill(now_us);
-        if active(Mutant::ForgivesDebt) {
-            self.balance = self.balance.max(0.0);
-        }
         let target = self.target();
         self.receive((target - self.balance).min(0.0));
         // Debt counts as demand, so that a node that has become idle still gets a share.

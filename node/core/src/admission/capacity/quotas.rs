@@ -23,7 +23,6 @@ use super::fairness::{Backlog, Fairness, TableQueue, UNLIMITED, WINDOW_US};
 use super::meters::{MeterReading, Meters};
 use super::reservation::{Admission, Demand, Progress, Reservation};
 use crate::meta::MetaState;
-use crate::mutants::{Mutant, active};
 use crate::wire::capacity::{CapacityRequest, CapacityResponse};
 
 /// A request without a response is replaced after this long, in µs.
@@ -306,7 +305,7 @@ impl Quotas {
         if (response.incarnation, response.sequence) != (incarnation, exchange.sequence) {
             return;
         }
-        if exchange.outstanding.take().is_none() && !active(Mutant::RepeatedGrantCountsTwice) {
+        if exchange.outstanding.take().is_none() {
             return;
         }
         exchange.cut_off_at_us = None;

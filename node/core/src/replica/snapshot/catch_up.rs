@@ -26,7 +26,6 @@ use crate::context::io::Output;
 use crate::context::replicas::Replica;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::View;
-use crate::mutants::{Mutant, active};
 use crate::store;
 use crate::store::{Batch, ColumnFamily, KeyRange, Reader};
 use crate::time::Now;
@@ -214,9 +213,7 @@ impl Snapshots {
     /// state.
     pub(super) fn start_catch_up(&mut self, cx: &Context, id: GroupId, to: ReplicaId) {
         let replica = cx.replicas.get(&id);
-        if let Some(state) = replica.map(Replica::state)
-            && !active(Mutant::KeepsNoCatchUpLog)
-        {
+        if let Some(state) = replica.map(Replica::state) {
             let applied = (state.applied_index, state.applied_term);
             self.catch_up_logs.begin(id, to, applied, cx.now.mono_us);
         }
