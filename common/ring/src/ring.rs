@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A [`Ring`] is immutable and always valid, because every constructor, including deserialization,
-//! goes through [`Ring::new`]. [`Ring::apply`], [`Ring::with_member`] and [`Ring::without_member`]
-//! return a new ring with the next epoch.
+//! goes through [`Ring::new`]. [`Ring::apply`] and [`Ring::with_member`] return a new ring with the
+//! next epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -230,23 +230,6 @@ impl Ring {
             .cloned()
             .collect();
         members.push(member);
-        Self::new(self.next_epoch()?, members)
-    }
-
-    /// Returns a ring with the next epoch that lacks the member and its tokens.
-    ///
-    /// # Errors
-    /// Returns [`Error::UnknownNode`] if the node is not a member.
-    pub fn without_member(&self, node: NodeId) -> Result<Self, Error> {
-        if self.member(node).is_none() {
-            return Err(Error::UnknownNode { node });
-        }
-        let members = self
-            .members
-            .iter()
-            .filter(|other| other.id != node)
-            .cloned()
-            .collect();
         Self::new(self.next_epoch()?, members)
     }
 

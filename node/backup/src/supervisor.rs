@@ -21,7 +21,6 @@ use kv_core::meta::backup::{
 };
 use kv_core::meta::records::{Node, NodeState};
 use kv_core::meta::wire::MetaRejection;
-use parking_lot::Mutex;
 
 use crate::task::{Delay, POLL};
 use crate::timeline::{self, Fence};
@@ -38,18 +37,12 @@ const BACKLOG_CHECK_US: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub struct Stats {
     failures: AtomicU64,
-    last_error: Mutex<Option<(u64, String)>>,
 }
 
 impl Stats {
     /// Returns the number of failed steps.
     pub fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
-    }
-
-    /// Returns the time of the last failure in ms since the Unix epoch, and its message.
-    pub fn last_error(&self) -> Option<(u64, String)> {
-        self.last_error.lock().clone()
     }
 }
 
@@ -351,7 +344,6 @@ async fn handle_error(
         _ if activity == Activity::Claim => {}
         _ => {
             stats.failures.fetch_add(1, Ordering::Relaxed);
-            *stats.last_error.lock() = Some((host.now().wall_ms, message.clone()));
         }
     }
     let Some(id) = activity.subject() else { return };

@@ -225,7 +225,6 @@ fn draining_nodes_leave_like_others() {
     );
     let left = draining.apply(&b).unwrap();
     assert!(left.member(NodeId(3)).unwrap().tokens.is_empty());
-    assert_eq!(left.without_member(NodeId(3)).unwrap().members().len(), 5);
     // Other nodes can join during the drain, and the draining node keeps its tokens.
     let joined = join(&draining, &node(50, 1, 50, 1), 3);
     assert_eq!(

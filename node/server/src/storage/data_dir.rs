@@ -275,10 +275,6 @@ impl DataDir {
         DataDir::log_in(&self.path)
     }
 
-    pub fn ballast(&self) -> PathBuf {
-        self.path.join("ballast")
-    }
-
     fn write(&mut self, identity: Identity) -> Result<Identity, OpenError> {
         let file_path = self.path.join("identity");
         replace_atomically(&file_path, &identity.encode()).map_err(OpenError::io(&file_path))?;

@@ -95,11 +95,6 @@ impl MemoryStore {
         })
     }
 
-    /// Returns the number of batches that a crash could lose.
-    pub fn unflushed(&self) -> usize {
-        self.disk.lock().tail.len()
-    }
-
     fn view(&self) -> Result<View> {
         let disk = self.disk.lock();
         disk.fault.on_read()?;
@@ -377,7 +372,7 @@ mod tests {
         for _ in 0..3 * UNFLUSHED_BATCHES_MAX {
             store.write(&put("a")).unwrap();
         }
-        assert!(store.unflushed() <= UNFLUSHED_BATCHES_MAX);
+        assert!(store.disk.lock().tail.len() <= UNFLUSHED_BATCHES_MAX);
     }
 
     #[test]
