@@ -14,7 +14,7 @@ impl HlcTimestamp {
         self.0 >> 16
     }
 
-    /// Returns the timestamp that is `ms` milliseconds later.
+    /// Returns the timestamp that is `ms` milliseconds later, or the greatest one.
     pub fn plus_ms(self, ms: u64) -> HlcTimestamp {
         HlcTimestamp(self.0.saturating_add(ms.saturating_mul(1 << 16)))
     }

@@ -65,6 +65,7 @@ pub mod salvage;
 pub mod scheduler;
 pub mod scrub;
 pub mod store;
+pub mod stored;
 pub mod time;
 pub mod transactions;
 pub mod version;

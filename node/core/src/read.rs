@@ -22,6 +22,7 @@ use crate::meta::scrub::{Checksum, ScrubCursor};
 use crate::mutants::{Mutant, active};
 use crate::partition::{ReadResult, StoredEntry};
 use crate::store::{self, ColumnFamily, KeyRange, Reader};
+use crate::stored::{self, Undecodable};
 
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
 /// the caller checks its deadline.
@@ -330,7 +331,7 @@ fn base_item(reader: &(impl Reader + ?Sized), entry: &[u8]) -> Result<Option<Byt
 /// Reads raw rows. Like a page, they end before a bad block.
 ///
 /// # Errors
-/// Fails if the store fails.
+/// Fails if the store fails, or if a row that the TTL filter examines is corrupt.
 pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse, store::Error> {
     let range = KeyRange {
         column_family: match rows.source() {
@@ -341,15 +342,20 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse
         end: rows.end.clone(),
     };
     let mut read = RowsResponse::default();
-    let mut bytes = 0;
+    let (mut bytes, mut checked) = (0, Ok(()));
+    let expired = (rows.expired.as_ref()).filter(|_| rows.source() == RowSource::Data);
     let scanned = reader.scan(&range, rows.reverse, &mut |key, value| {
         bytes += (key.len() + value.len()) as u64;
-        let wanted = rows.expired.as_ref();
-        if wanted.is_none_or(|expired| has_expired(key, value, expired)) {
-            read.rows.push(Row {
+        match expired.map_or(Ok(true), |expired| has_expired(key, value, expired)) {
+            Ok(true) => read.rows.push(Row {
                 key: Bytes::copy_from_slice(key),
                 value: Bytes::copy_from_slice(value),
-            });
+            }),
+            Ok(false) => {}
+            Err(error) => {
+                checked = Err(corrupt(key, &error));
+                return false;
+            }
         }
         let full = bytes >= rows.max_bytes
             || rows.max_rows > 0 && read.rows.len() >= rows.max_rows as usize;
@@ -358,7 +364,7 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse
         }
         !full
     });
-    match (scanned, read.rows.last()) {
+    match (scanned.and(checked), read.rows.last()) {
         (Err(store::Error::Corrupt { .. }), Some(row)) => read.last = Some(row.key.clone()),
         (scanned, _) => scanned?,
     }
@@ -366,26 +372,25 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse
 }
 
 /// Whether a row holds an item whose TTL has expired.
-fn has_expired(key: &[u8], value: &[u8], expired: &TtlFilter) -> bool {
-    let is_item = RowKey::parse(key).is_ok_and(|row| row.index == ITEM_INDEX);
-    let record = Record::parse(value).ok().filter(|record| !record.tombstone);
-    let Some(record) = record.filter(|record| is_item && !record.intent) else {
-        return false;
-    };
-    is_expired(record.payload, expired)
+fn has_expired(key: &[u8], value: &[u8], expired: &TtlFilter) -> Result<bool, Undecodable> {
+    let (row, record) = (stored::row_key(key)?, stored::record(value)?);
+    let is_item = row.index == ITEM_INDEX && !record.tombstone && !record.intent;
+    Ok(is_item && is_expired(record.payload, expired)?)
 }
 
 /// Whether the TTL of an encoded item has expired.
-pub(crate) fn is_expired(encoded: &[u8], expired: &TtlFilter) -> bool {
-    match item::get(encoded, &expired.attribute) {
-        Ok(Some(AttributeValue::N(number))) => number
-            .to_string()
-            .split('.')
-            .next()
-            .and_then(|whole| whole.parse::<u64>().ok())
-            .is_some_and(|at| at < expired.before_s && at > expired.after_s),
-        _ => false,
-    }
+pub(crate) fn is_expired(encoded: &[u8], expired: &TtlFilter) -> Result<bool, Undecodable> {
+    Ok(
+        match item::get(encoded, &expired.attribute).map_err(Undecodable::item)? {
+            Some(AttributeValue::N(number)) => number
+                .to_string()
+                .split('.')
+                .next()
+                .and_then(|whole| whole.parse::<u64>().ok())
+                .is_some_and(|at| at < expired.before_s && at > expired.after_s),
+            _ => false,
+        },
+    )
 }
 
 fn corrupt(row: &[u8], detail: &dyn std::fmt::Display) -> store::Error {
@@ -447,6 +452,7 @@ mod tests {
 
     use super::*;
     use crate::store::Visitor;
+    use crate::stored::fixtures::{bad_item_row, bad_rows, item_row};
 
     /// An in-memory store.
     struct Rows(BTreeMap<Vec<u8>, Bytes>);
@@ -725,7 +731,17 @@ mod tests {
             row: row.clone(),
             ..Default::default()
         }];
+        let item = bad_item_row();
+        let indexed = vec![api::Entry {
+            row: item.key.clone(),
+            ..Default::default()
+        }];
+        rows.0.insert(item.key.to_vec(), item.value);
         for operation in [
+            Operation::Entries(api::Entries {
+                table: 1,
+                entries: indexed,
+            }),
             Operation::Get(Get {
                 row,
                 ..Default::default()
@@ -734,6 +750,24 @@ mod tests {
         ] {
             let read = execute(&rows, &operation, true);
             assert!(matches!(read, Err(store::Error::Corrupt { .. })));
+        }
+    }
+
+    fn only(row: &Row) -> Rows {
+        Rows([(row.key.to_vec(), row.value.clone())].into())
+    }
+
+    #[test]
+    fn ttl_scan_does_not_pass_an_undecodable_row() {
+        let request = api::Rows {
+            max_bytes: 1 << 20,
+            expired: Some(TtlFilter::default()),
+            ..Default::default()
+        };
+        assert!(super::rows(&only(&item_row()), &request).is_ok());
+        for row in bad_rows().into_iter().chain([bad_item_row()]) {
+            let read = super::rows(&only(&row), &request);
+            assert!(matches!(read, Err(store::Error::Corrupt { .. })), "{row:?}");
         }
     }
 }

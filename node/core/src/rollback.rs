@@ -29,6 +29,7 @@ use crate::ids::NodeId;
 use crate::meta::wire::DiskMark;
 use crate::meta_client::MetadataClient;
 use crate::store::{LogWrite, MARKS_LOG, RecoveredLog};
+use crate::stored::{self, Undecodable};
 use crate::wire::{PeerMessage, StartCheck, StartCheckResponse, Target};
 
 /// Ticks between two marks. A mark is reported one interval after it was written, so that copies of
@@ -51,11 +52,11 @@ struct StoredMarks {
 ///
 /// # Errors
 /// Fails if the entry cannot be decoded.
-pub fn stored_marks(logs: &[RecoveredLog]) -> Result<BTreeMap<u64, DiskMark>, prost::DecodeError> {
+pub fn stored_marks(logs: &[RecoveredLog]) -> Result<BTreeMap<u64, DiskMark>, Undecodable> {
     let Some(entry) = last_entry(logs) else {
         return Ok(BTreeMap::new());
     };
-    let marks = StoredMarks::decode(entry.data.clone())?.marks;
+    let marks = stored::message::<StoredMarks>("the marks of the disk", entry.data.clone())?.marks;
     Ok(marks.into_iter().map(|mark| (mark.node, mark)).collect())
 }
 
@@ -86,7 +87,7 @@ pub(crate) struct RollbackCheck {
 }
 
 impl RollbackCheck {
-    pub fn recover(node: NodeId, logs: &[RecoveredLog]) -> Result<Self, prost::DecodeError> {
+    pub fn recover(node: NodeId, logs: &[RecoveredLog]) -> Result<Self, Undecodable> {
         let mut others = stored_marks(logs)?;
         let own = others.remove(&node.0).unwrap_or_default();
         Ok(RollbackCheck {
@@ -329,5 +330,20 @@ mod tests {
         };
         node.check.on_response(&mut node.cx, PEER, response);
         assert!(!node.check.admits(&node.cx, PEER));
+    }
+
+    #[test]
+    fn undecodable_marks_fail_the_start() {
+        let entry = Entry {
+            data: stored::fixtures::GARBAGE,
+            ..Default::default()
+        };
+        let log = RecoveredLog {
+            replica: MARKS_LOG,
+            hard_state: Default::default(),
+            base: (0, 0),
+            entries: vec![entry],
+        };
+        assert!(RollbackCheck::recover(NodeId(1), &[log]).is_err());
     }
 }

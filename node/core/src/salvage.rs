@@ -16,10 +16,10 @@ use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::leaderless::{journaled_writes, stored_ranges};
 use crate::meta::MetaState;
 use crate::meta_replica::Metadata;
-use crate::partition::command::{Command, CommandKind, ReplicaState};
-use crate::partition::{Effects, Partition, PartitionState};
+use crate::partition::command::ReplicaState;
+use crate::partition::{Effects, Partition};
 use crate::replica::recover::{
-    Error, dedup_table_of, intents_of, kept_ranges, read_metadata, read_states, rows,
+    Error, KeptRows, initial_state, raft_logs, read_metadata, read_states,
 };
 use crate::store::{self, Batch, ColumnFamily, KeyRange, Op, Reader, RecoveredLog, Visitor};
 use crate::time::Now;
@@ -204,20 +204,6 @@ fn cause(error: &Error) -> String {
     std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string)
 }
 
-/// Returns the state with which a log begins, if its first entry is still there.
-fn initial_state(log: &RecoveredLog) -> Option<ReplicaState> {
-    let first = log.entries.first().filter(|entry| entry.index == 1)?;
-    let CommandKind::Bootstrap(state) = Command::decode_entry(&first.data)?.kind? else {
-        return None;
-    };
-    Some(ReplicaState {
-        replica: log.replica.0,
-        applied_index: 1,
-        applied_term: 1,
-        ..state
-    })
-}
-
 /// Returns a Raft group in which the whole log is committed, or `None` if the log does not continue
 /// the state.
 fn committed_group(state: &ReplicaState, log: &RecoveredLog) -> Option<RaftGroup> {
@@ -261,11 +247,21 @@ impl Replayed<'_> {
     }
 
     fn replay_groups(&mut self, logs: &[RecoveredLog]) -> Result<(), Error> {
-        let logs: BTreeMap<_, _> = logs.iter().map(|log| (log.replica, log)).collect();
+        let logs: BTreeMap<_, _> = raft_logs(logs).map(|log| (log.replica, log)).collect();
         let mut states = read_states(&self.rows)?;
         for log in logs.values() {
-            if let Some(state) = initial_state(log) {
-                states.entry(log.replica).or_insert(state);
+            match initial_state(log) {
+                Ok(Some(mut state)) => {
+                    state.replica = log.replica.0;
+                    (state.applied_index, state.applied_term) = (1, 1);
+                    states.entry(log.replica).or_insert(state);
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    let id = log.replica.0;
+                    let problem = format!("the log of replica {id} cannot be read: {error}");
+                    self.problems.push(problem);
+                }
             }
         }
         let mut states: VecDeque<ReplicaState> = states.into_values().collect();
@@ -317,12 +313,7 @@ impl Replayed<'_> {
             self.metadata = Some((replica, metadata.state)).filter(|it| it.1.is_loaded());
             return Ok(Vec::new());
         }
-        let kept = rows(&self.rows, &kept_ranges(&state))?;
-        let mut partition = Partition::new(PartitionState::new(
-            state,
-            dedup_table_of(&kept),
-            intents_of(&kept),
-        ));
+        let mut partition = Partition::new(KeptRows::read(&self.rows, &state)?.with(state));
         if let Some(group) = &mut group {
             partition.apply(group, &entries, &mut fx)?;
         }
@@ -434,5 +425,21 @@ mod tests {
         };
         assert!(read(&store, &rest, 9).ends_with("c=old"));
         assert!(rest.start < "bb4");
+    }
+
+    #[test]
+    fn undecodable_bootstrap_entry_is_a_problem() {
+        let entry = raft::eraftpb::Entry {
+            index: 1,
+            data: crate::stored::fixtures::GARBAGE,
+            ..Default::default()
+        };
+        let log = RecoveredLog {
+            replica: ReplicaId(1),
+            hard_state: HardState::default(),
+            base: (0, 0),
+            entries: vec![entry],
+        };
+        assert_eq!(replay(&store_with(&[]), &[log]).problems.len(), 1);
     }
 }

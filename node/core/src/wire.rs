@@ -273,8 +273,8 @@ pub struct SnapshotChunk {
 /// A key-value pair in a column family.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Pair {
-    #[prost(uint32, tag = "1")]
-    pub column_family: u32,
+    #[prost(enumeration = "crate::store::ColumnFamily", tag = "1")]
+    pub column_family: i32,
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
     #[prost(bytes = "bytes", tag = "3")]

@@ -57,7 +57,7 @@ fn reencode_fixture(what: &str, bytes: &Bytes) -> Vec<u8> {
         Some("metadata") => {
             let key = Key::decode(&bytes[..9]).expect(what);
             let record = Record::decode(key, bytes.slice(9..)).expect(what);
-            [key.encode(), record.expect(what).encode()].concat()
+            [key.encode(), record.encode()].concat()
         }
         Some("frame") => {
             let target = wire::target(bytes).expect(what);

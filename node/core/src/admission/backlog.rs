@@ -84,9 +84,8 @@ impl Backlog {
 
     /// Removes a request. `is_served` says whether the partition has responded to it.
     pub fn leave(&mut self, permit: Permit, is_served: bool, now_us: u64) {
-        let Some(waiting) = self.waiting.get_mut(&permit.group) else {
-            return;
-        };
+        let waiting = self.waiting.get_mut(&permit.group);
+        let waiting = waiting.expect("a partition is listed until all its permits are returned");
         waiting.weight -= permit.weight;
         if waiting.weight == 0 {
             self.waiting.remove(&permit.group);

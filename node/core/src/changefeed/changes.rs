@@ -1,13 +1,13 @@
 //! Builds the reads of jobs, and decodes the changes that they return.
 
 use bytes::Bytes;
-use prost::Message as _;
 
 use super::tasks::Progress;
 use crate::api::change_log::position_of;
 use crate::api::{RowSource, Rows, RowsResponse};
 use crate::partition::Partition;
 use crate::partition::command::ChangeRecord;
+use crate::stored::{self, Undecodable};
 use crate::time::HlcTimestamp;
 
 /// The size of one read, in bytes.
@@ -40,17 +40,14 @@ pub(super) fn changes_until(
     read: &RowsResponse,
     until_ms: u64,
     done: &Progress,
-) -> (Vec<ChangeRecord>, Progress) {
+) -> Result<(Vec<ChangeRecord>, Progress), Undecodable> {
     let mut changes = Vec::new();
     let mut next = Progress {
         pause_after_us: EMPTY_PAUSE_US,
         ..done.clone()
     };
     for row in &read.rows {
-        // A change that cannot be decoded was written by a newer version, for its own consumers.
-        let Ok(change) = ChangeRecord::decode(row.value.clone()) else {
-            continue;
-        };
+        let change = stored::change(row)?;
         let made_ms = HlcTimestamp(change.timestamp).wall_ms();
         if made_ms > until_ms {
             break;
@@ -61,5 +58,5 @@ pub(super) fn changes_until(
         next.logged = change.logged_bytes;
         changes.push(change);
     }
-    (changes, next)
+    Ok((changes, next))
 }

@@ -40,6 +40,7 @@ use crate::ids::GroupId;
 use crate::partition::Partition;
 use crate::partition::command::ReplicaState;
 use crate::partition::consumers::Consumer;
+use crate::stored::Undecodable;
 
 /// A kind of consumer of the change log. It has no state of its own: the partition replicates its
 /// checkpoint, and the worker holds the progress of its jobs.
@@ -78,8 +79,7 @@ pub(super) trait Job {
         Some(Rows::changes_after(partition.state.group(), at, READ_BYTES))
     }
 
-    /// Derives the batch of a read. Returns `None` if that is not possible now, so that the read is
-    /// retried.
+    /// Derives the batch of a read. After an error, the read is retried.
     fn plan(
         &self,
         tasks: &Tasks,
@@ -87,7 +87,7 @@ pub(super) trait Job {
         id: TaskId,
         partition: &Partition,
         read: RowsResponse,
-    ) -> Option<Plan>;
+    ) -> Result<Plan, PlanError>;
 
     /// Called before the requests of a plan are sent.
     fn on_planned(&self, _: &mut Task, _: &Plan) {}
@@ -135,6 +135,15 @@ pub(super) struct Plan {
     pub operations: Vec<Operation>,
     /// The job's progress once all of them have succeeded.
     pub next: Progress,
+}
+
+/// Why a job derives no batch from a read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PlanError {
+    #[error("the table, the index or one of its partitions is not known here")]
+    NotReady,
+    #[error(transparent)]
+    Undecodable(#[from] Undecodable),
 }
 
 /// A copy of what consumers need to know about a partition that this reactor leads.

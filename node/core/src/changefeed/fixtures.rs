@@ -7,9 +7,13 @@ use raft::eraftpb::{ConfState, Entry, HardState};
 
 use crate::api::{Row, RowsResponse};
 use crate::consensus::GroupLog;
+use crate::context::Context;
 use crate::context::io::{Input, Output};
 use crate::context::replicas::StateMachine;
 use crate::ids::{GroupId, ReplicaId};
+use crate::meta::MetaState;
+use crate::meta::records::Table;
+use crate::meta::state::table_end;
 use crate::partition::Partition;
 use crate::partition::command::ReplicaState;
 use crate::partition::consumers::{Consumer, ConsumerKind, log_position};
@@ -32,7 +36,7 @@ pub(super) fn consumer(id: u64, kind: ConsumerKind) -> Consumer {
 }
 
 /// A reactor that leads a partition with these consumers, which lag behind its change log.
-pub(super) fn leader(consumers: Vec<Consumer>) -> Reactor {
+pub(crate) fn leader(consumers: Vec<Consumer>) -> Reactor {
     let at = |ticks: u64| Now {
         mono_us: ticks * TICK_US,
         wall_ms: WALL_MS + ticks * TICK_US / 1000,
@@ -104,4 +108,17 @@ pub(super) fn read(rows: usize, value: Vec<u8>) -> RowsResponse {
         rows: vec![row; rows],
         ..Default::default()
     }
+}
+
+/// Makes the partition of [`leader`] one of this table, whose id becomes 1.
+pub(crate) fn define_table(cx: &mut Context, table: Table) {
+    let mut state = MetaState::default();
+    state.cluster.revision = 1;
+    state.tables.insert(1, Table { id: 1, ..table });
+    cx.view = cx.view.next(state, None).into();
+    let replica = cx.replicas.get_mut(&GROUP).expect("the replica exists");
+    let partition = replica.partition_mut().expect("the replica is a partition");
+    let state = partition.state.replica_mut();
+    (state.table, state.end) = (1, table_end(1));
+    cx.refresh_definition(GROUP);
 }

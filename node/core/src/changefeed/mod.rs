@@ -39,7 +39,7 @@ mod changes;
 pub mod checkpoints;
 mod consumer;
 #[cfg(test)]
-mod fixtures;
+pub(crate) mod fixtures;
 pub mod index;
 mod registry;
 mod safe_point;

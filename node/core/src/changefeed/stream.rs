@@ -1,16 +1,14 @@
 //! The consumer for DynamoDB Streams. Clients read the change log directly, so the consumer only
 //! retains it: its checkpoint passes a change once that is too old to be read.
 
-use prost::Message as _;
-
 use super::changes::{GC_PAUSE_US, changes_until};
-use super::consumer::{ChangeLogConsumer, Job, LedPartition, Plan, Step};
+use super::consumer::{ChangeLogConsumer, Job, LedPartition, Plan, PlanError, Step};
 use super::tasks::{JobKind, TaskId, Tasks};
 use crate::api::RowsResponse;
 use crate::context::Context;
 use crate::partition::Partition;
-use crate::partition::command::ChangeRecord;
 use crate::partition::consumers::Consumer;
+use crate::stored;
 use crate::time::HlcTimestamp;
 
 /// The longest wait for a change to become old enough to trim, in µs. It is bounded because the
@@ -41,13 +39,15 @@ impl Job for Trim {
         id: TaskId,
         _: &Partition,
         read: RowsResponse,
-    ) -> Option<Plan> {
-        let done = tasks.get(&id)?.ahead();
+    ) -> Result<Plan, PlanError> {
+        let done = tasks.get(&id).ok_or(PlanError::NotReady)?.ahead();
         let until_ms = cx.now.wall_ms.saturating_sub(cx.config.tuning.stream_ms);
-        let (_, next) = changes_until(&read, until_ms, done);
-        Some(Plan {
+        let (_, next) = changes_until(&read, until_ms, done)?;
+        let oldest = read.rows.first().map(stored::change).transpose()?;
+        let oldest_ms = oldest.map_or(0, |change| HlcTimestamp(change.timestamp).wall_ms());
+        Ok(Plan {
             operations: Vec::new(),
-            next: next.with_idle_pause(until_due_us(&read, until_ms)),
+            next: next.with_idle_pause(until_due_us(oldest_ms, until_ms)),
         })
     }
 
@@ -56,12 +56,9 @@ impl Job for Trim {
     }
 }
 
-/// The time until the oldest change that was read can be trimmed, in µs. `until_ms` is the current
-/// trim horizon.
-fn until_due_us(read: &RowsResponse, until_ms: u64) -> u64 {
-    let oldest = read.rows.first();
-    let oldest = oldest.and_then(|row| ChangeRecord::decode(row.value.clone()).ok());
-    let made_ms = oldest.map_or(0, |change| HlcTimestamp(change.timestamp).wall_ms());
+/// The time until a change that was made at `made_ms` can be trimmed, in µs. `until_ms` is the
+/// current trim horizon.
+fn until_due_us(made_ms: u64, until_ms: u64) -> u64 {
     let left_us = made_ms.saturating_sub(until_ms) * 1000;
     left_us.clamp(GC_PAUSE_US, TRIM_MAX_US)
 }
@@ -69,7 +66,7 @@ fn until_due_us(read: &RowsResponse, until_ms: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::changefeed::fixtures::{GROUP, WALL_MS, consumer, leader, read};
+    use crate::changefeed::fixtures::{GROUP, WALL_MS, consumer, leader};
     use crate::context::clocks::PeerClock;
     use crate::context::io::Output;
     use crate::ids::NodeId;
@@ -77,21 +74,11 @@ mod tests {
 
     #[test]
     fn trim_waits_until_oldest_change_is_due() {
-        let change = ChangeRecord {
-            timestamp: HlcTimestamp::from_wall(100_000).0,
-            ..Default::default()
-        };
-        let oldest = read(2, change.encode_to_vec());
-        assert_eq!(until_due_us(&oldest, 40_000), 60_000_000);
-        assert_eq!(until_due_us(&oldest, 99_000), GC_PAUSE_US);
-        assert_eq!(until_due_us(&oldest, 0), 100_000_000);
-        let later = ChangeRecord {
-            timestamp: HlcTimestamp::from_wall(1_000_000_000).0,
-            ..Default::default()
-        };
-        let later = read(1, later.encode_to_vec());
-        assert_eq!(until_due_us(&later, 0), TRIM_MAX_US);
-        assert_eq!(until_due_us(&RowsResponse::default(), 0), GC_PAUSE_US);
+        assert_eq!(until_due_us(100_000, 40_000), 60_000_000);
+        assert_eq!(until_due_us(100_000, 99_000), GC_PAUSE_US);
+        assert_eq!(until_due_us(100_000, 0), 100_000_000);
+        assert_eq!(until_due_us(1_000_000_000, 0), TRIM_MAX_US);
+        assert_eq!(until_due_us(0, 0), GC_PAUSE_US);
     }
 
     const HOUR_MS: u64 = 3_600_000;

@@ -1,10 +1,9 @@
 //! Scans the partitions of tables with TTL, and deletes the items that have expired.
 
 use bytes::Bytes;
-use kv_model::encoding::record::Record;
 
 use super::changes::{READ_BYTES, rows_from, successor};
-use super::consumer::{Job, Plan};
+use super::consumer::{Job, Plan, PlanError};
 use super::index::entries::entries_to;
 use super::tasks::{Progress, RequestOutcome, TaskId, Tasks};
 use crate::admission::background::Work;
@@ -15,6 +14,7 @@ use crate::api::{
 use crate::context::Context;
 use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
+use crate::stored::{self, Undecodable};
 use crate::time::TICK_US;
 
 /// The pause between pages of a TTL scan, in µs. There is no pause while many items have expired.
@@ -53,7 +53,7 @@ impl Job for Expire {
         _: TaskId,
         partition: &Partition,
         read: RowsResponse,
-    ) -> Option<Plan> {
+    ) -> Result<Plan, PlanError> {
         let next = match &read.last {
             Some(last) => Progress {
                 at: successor(last),
@@ -67,11 +67,12 @@ impl Job for Expire {
         };
         let table = partition.state.table;
         let operations = if cx.records_table() == Some(table) {
-            Vec::from_iter(delete_records(table, &read.rows))
+            Vec::from_iter(delete_records(table, &read.rows)?)
         } else {
-            Vec::from_iter(read.rows.iter().filter_map(|row| delete_of(table, row)))
+            let deletes = read.rows.iter().map(|row| delete_of(table, row));
+            deletes.collect::<Result<_, _>>()?
         };
-        Some(Plan { operations, next })
+        Ok(Plan { operations, next })
     }
 
     fn on_response(
@@ -121,9 +122,9 @@ fn expire_pause_us(read: &RowsResponse, scans: usize) -> u64 {
 }
 
 /// Deletes an expired item, on condition that it still has the version that was read.
-fn delete_of(table: u64, row: &Row) -> Option<Operation> {
-    let version = Record::parse(&row.value).ok()?.clock;
-    Some(Operation::Write(Write {
+fn delete_of(table: u64, row: &Row) -> Result<Operation, Undecodable> {
+    let version = stored::record(&row.value)?.clock;
+    Ok(Operation::Write(Write {
         table,
         row: row.key.clone(),
         action: Some(Action::Delete(true)),
@@ -138,16 +139,19 @@ fn delete_of(table: u64, row: &Row) -> Option<Operation> {
 
 /// Deletes expired transaction records with one command. Every transaction leaves a record, and
 /// their table has no index or stream.
-fn delete_records(table: u64, rows: &[Row]) -> Option<Operation> {
+fn delete_records(table: u64, rows: &[Row]) -> Result<Option<Operation>, Undecodable> {
     let forget = |row: &Row| {
-        Some(Entry {
+        Ok(Entry {
             row: row.key.clone(),
-            expected_version: Record::parse(&row.value).ok()?.clock,
+            expected_version: stored::record(&row.value)?.clock,
             ..Default::default()
         })
     };
-    let entries: Vec<Entry> = rows.iter().filter_map(forget).collect();
-    (!entries.is_empty()).then(|| entries_to(table, entries))
+    let entries: Vec<Entry> = rows
+        .iter()
+        .map(forget)
+        .collect::<Result<_, Undecodable>>()?;
+    Ok((!entries.is_empty()).then(|| entries_to(table, entries)))
 }
 
 #[cfg(test)]
@@ -177,16 +181,17 @@ mod tests {
 
     #[test]
     fn deletes_expired_records_in_one_versioned_batch() {
-        assert_eq!(delete_records(7, &[]), None);
+        assert_eq!(delete_records(7, &[]).unwrap(), None);
         let rows = read(2, encode_record(HlcTimestamp(5), b"").into()).rows;
         let entry = Entry {
             expected_version: 5,
             ..Default::default()
         };
         assert_eq!(
-            delete_records(7, &rows),
+            delete_records(7, &rows).unwrap(),
             Some(entries_to(7, vec![entry; 2]))
         );
+        assert!(delete_records(7, &read(1, vec![0xff]).rows).is_err());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Runs jobs: starts their reads, sends their requests, and advances or retries them.
 
 use super::checkpoints::propose_checkpoints;
-use super::consumer::{LedPartition, Plan, Step};
+use super::consumer::{LedPartition, Plan, PlanError, Step};
 use super::index::{backfill, propagate};
 use super::registry::{consumer_of, job_of};
 use super::tasks::{Batch, JobKind, Progress, TaskId, Tasks};
@@ -278,14 +278,18 @@ impl ChangefeedWorker {
             return self.tasks.forget(id);
         };
         let job = job_of(id.job);
-        let definition = partition.definition();
-        let Some(plan) = definition.and_then(|_| job.plan(&self.tasks, cx, id, partition, rows))
-        else {
-            return self.fail_task(cx, id);
+        let definition = partition.definition().ok_or(PlanError::NotReady);
+        let plan = match definition.and_then(|_| job.plan(&self.tasks, cx, id, partition, rows)) {
+            Ok(plan) => plan,
+            Err(error) => {
+                if let PlanError::Undecodable(error) = error {
+                    cx.report_damage(group, &error);
+                }
+                return self.fail_task(cx, id);
+            }
         };
-        let Some(task) = self.tasks.by_id.get_mut(&id) else {
-            return;
-        };
+        let task = self.tasks.by_id.get_mut(&id);
+        let task = task.expect("the task was found above, and planning cannot remove it");
         job.on_planned(task, &plan);
         let Plan { operations, next } = plan;
         // The gateway keeps each request for retries while a copy is being sent.
@@ -399,9 +403,14 @@ fn changefeed_bytes_max(cx: &Context) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::changefeed::fixtures::{GROUP, consumer, leader};
+    use crate::api::{Row, RowsResponse};
+    use crate::changefeed::fixtures::{GROUP, consumer, define_table, leader};
+    use crate::meta::fixtures::attribute;
+    use crate::meta::records::{Index, Table};
     use crate::partition::consumers::ConsumerKind;
     use crate::reactor::Reactor;
+    use crate::reactor::fixtures::is_damaged;
+    use crate::stored::fixtures::{bad_changes, bad_item_row, bad_rows, change_row, item_row};
 
     fn set_logged_bytes(reactor: &mut Reactor, bytes: u64) {
         let replica = reactor.cx.replicas.get_mut(&GROUP).unwrap();
@@ -456,5 +465,69 @@ mod tests {
             );
         }
         assert!(served.into_iter().eq((1..=100).chain(1..=100)));
+    }
+
+    /// Gives a job of index 9 one row. Returns whether the job has moved on or planned a batch, and
+    /// whether the node is damaged.
+    fn process(job: JobKind, row: Row) -> (bool, bool) {
+        let mut reactor = leader(vec![consumer(9, ConsumerKind::Index)]);
+        let index = Index {
+            id: 9,
+            hash: vec![attribute("g")],
+            ..Default::default()
+        };
+        let table = Table {
+            indexes: vec![index],
+            ..Default::default()
+        };
+        let (worker, cx) = (&mut reactor.changefeed, &mut reactor.cx);
+        define_table(cx, table);
+        let id = TaskId {
+            group: GROUP,
+            consumer: 9,
+            job,
+        };
+        let (term, _) = cx.leading(GROUP).unwrap();
+        worker.tasks.task(id, term, Progress::default);
+        worker.tasks.reads.insert(u64::MAX, (id, Charge::default()));
+        let read = RowsResponse {
+            last: Some(row.key.clone()),
+            rows: vec![row],
+            log: None,
+        };
+        worker.on_read(
+            cx,
+            u64::MAX,
+            GROUP,
+            ReadResult::Response(Response::Rows(read)),
+        );
+        (
+            !worker.tasks.by_id[&id].ahead().at.is_empty(),
+            is_damaged(cx),
+        )
+    }
+
+    #[test]
+    fn no_job_passes_an_undecodable_change() {
+        for job in [JobKind::Propagate, JobKind::TombstoneGc, JobKind::Trim] {
+            assert_eq!(process(job, change_row(|_| {})), (true, false), "{job:?}");
+            let bad_item = change_row(|change| change.new = Some(bad_item_row().value));
+            let bad_item = Some(bad_item).filter(|_| job != JobKind::Trim);
+            for row in bad_changes().into_iter().chain(bad_item) {
+                assert_eq!(process(job, row.clone()), (false, true), "{job:?} {row:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn no_job_passes_an_undecodable_row() {
+        for job in [JobKind::Backfill, JobKind::Expire] {
+            assert_eq!(process(job, item_row()), (true, false), "{job:?}");
+        }
+        for row in bad_rows().into_iter().chain([bad_item_row()]) {
+            assert_eq!(process(JobKind::Backfill, row), (false, true));
+        }
+        let [_, bad_record] = bad_rows();
+        assert_eq!(process(JobKind::Expire, bad_record), (false, true));
     }
 }

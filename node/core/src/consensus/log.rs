@@ -89,7 +89,7 @@ impl GroupLog {
                 None => break,
             }
         }
-        debug_assert_eq!(self.last() + 1, first.index, "entries leave a gap");
+        assert_eq!(self.last() + 1, first.index, "entries leave a gap");
         for entry in entries {
             self.bytes += Self::size(entry);
             self.entries.push_back(entry.clone());

@@ -4,11 +4,39 @@ use super::Context;
 use super::io::Output;
 use super::replicas::StateMachine;
 use crate::events::{Event, Kind, Reason};
-use crate::ids::GroupId;
+use crate::ids::{GroupId, NodeId};
+use crate::stored::Undecodable;
 
 impl Context {
     pub fn emit(&mut self, event: Event) {
         self.outbox.push(Output::Event(Box::new(event)));
+    }
+
+    /// Marks this node as damaged, because its own engine holds a record that cannot be decoded.
+    /// The node then transfers its leaders, so that other replicas serve the record.
+    pub fn report_damage(&self, group: GroupId, error: &Undecodable) {
+        let detail = format!("corrupt data in partition {}: {error}", group.0);
+        self.config.health.on_damage(&detail);
+    }
+
+    /// Reports a record that cannot be decoded and that says nothing about this node's disk, such
+    /// as the row of a response. `keyspace` is that of the record.
+    pub fn report_undecodable(&mut self, keyspace: u64, error: &Undecodable) {
+        let event = Event::new(Kind::DataInconsistent, Reason::Error);
+        self.emit(Event {
+            detail: Some(error.to_string()),
+            ..event.with_keyspace(&self.view.state, keyspace)
+        });
+    }
+
+    /// Reports a snapshot or a metadata page that was rejected because it cannot be decoded.
+    pub fn report_malformed_transfer(&mut self, group: GroupId, from: NodeId, error: &Undecodable) {
+        self.counts.bad_frames += 1;
+        let event = self.replica_event(group, Kind::DataInconsistent, Reason::Error);
+        self.emit(Event {
+            detail: Some(error.to_string()),
+            ..event.with_node(&self.view.state, from.0)
+        });
     }
 
     /// Returns an event about the local replica of a group.

@@ -215,7 +215,7 @@ impl Kind {
             Kind::ScrubStarted => "a scrub has started",
             Kind::ScrubFinished => "a scrub has finished",
             Kind::DataInconsistent => {
-                "replicas or an index differ, and no replacement of a node can repair that"
+                "replicas or an index differ, or a stored record cannot be decoded"
             }
             Kind::BackupDamaged => {
                 "an object of a backup or a recovery window is missing or corrupt"

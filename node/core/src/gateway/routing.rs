@@ -356,7 +356,7 @@ impl Gateway {
         if !pending.uncertain && !pending.has_fixed_deadline {
             let left_ms = (pending.deadline_us - now.mono_us) / 1000;
             let time = self.clocks.of(group.group(), now);
-            let deadline = HlcTimestamp(time.0 + (left_ms << 16));
+            let deadline = time.plus_ms(left_ms);
             let expires = pending.expires.unwrap_or(deadline);
             pending.forward.deadline = deadline.min(expires).0;
         }

@@ -40,6 +40,7 @@ pub mod shared;
 pub mod splits;
 pub mod state;
 mod topology;
+mod validate;
 pub mod view;
 pub mod voters;
 pub mod watch;

@@ -556,56 +556,113 @@ pub enum Record {
     Task(Task),
 }
 
+/// The kind of a record, which is the first byte of its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum RecordKind {
+    Archive = b'a',
+    Cluster = b'c',
+    Group = b'g',
+    Job = b'j',
+    Task = b'k',
+    Node = b'n',
+    Regions = b'p',
+    Reply = b'r',
+    Table = b't',
+}
+
+impl RecordKind {
+    const ALL: [RecordKind; 9] = [
+        RecordKind::Archive,
+        RecordKind::Cluster,
+        RecordKind::Group,
+        RecordKind::Job,
+        RecordKind::Task,
+        RecordKind::Node,
+        RecordKind::Regions,
+        RecordKind::Reply,
+        RecordKind::Table,
+    ];
+}
+
 /// The key of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
-    pub kind: u8,
+    pub kind: RecordKind,
     pub id: u64,
 }
 
 impl Key {
-    pub const CLUSTER: Key = Key { kind: b'c', id: 0 };
-    pub const REGIONS: Key = Key { kind: b'p', id: 0 };
+    pub const CLUSTER: Key = Key {
+        kind: RecordKind::Cluster,
+        id: 0,
+    };
+    pub const REGIONS: Key = Key {
+        kind: RecordKind::Regions,
+        id: 0,
+    };
 
     pub fn node(id: u64) -> Key {
-        Key { kind: b'n', id }
+        Key {
+            kind: RecordKind::Node,
+            id,
+        }
     }
 
     pub fn table(id: u64) -> Key {
-        Key { kind: b't', id }
+        Key {
+            kind: RecordKind::Table,
+            id,
+        }
     }
 
     pub fn group(id: u64) -> Key {
-        Key { kind: b'g', id }
+        Key {
+            kind: RecordKind::Group,
+            id,
+        }
     }
 
     pub fn reply(id: u64) -> Key {
-        Key { kind: b'r', id }
+        Key {
+            kind: RecordKind::Reply,
+            id,
+        }
     }
 
     pub fn archive(id: u64) -> Key {
-        Key { kind: b'a', id }
+        Key {
+            kind: RecordKind::Archive,
+            id,
+        }
     }
 
     pub fn job(id: u64) -> Key {
-        Key { kind: b'j', id }
+        Key {
+            kind: RecordKind::Job,
+            id,
+        }
     }
 
     pub fn task(id: u64) -> Key {
-        Key { kind: b'k', id }
+        Key {
+            kind: RecordKind::Task,
+            id,
+        }
     }
 
     pub fn encode(self) -> Bytes {
         let mut out = BytesMut::with_capacity(9);
-        out.put_u8(self.kind);
+        out.put_u8(self.kind as u8);
         out.put_u64(self.id);
         out.freeze()
     }
 
+    /// Returns `None` if the key is malformed, or of a kind that this build does not know.
     pub fn decode(bytes: &[u8]) -> Option<Key> {
         let (kind, id) = bytes.split_first()?;
         Some(Key {
-            kind: *kind,
+            kind: (RecordKind::ALL.into_iter()).find(|it| *it as u8 == *kind)?,
             id: u64::from_be_bytes(id.try_into().ok()?),
         })
     }
@@ -641,23 +698,22 @@ impl Record {
         .into()
     }
 
-    /// Decodes a row. Returns `None` for a kind of record that this version does not know.
-    pub fn decode(key: Key, value: Bytes) -> Result<Option<Record>, prost::DecodeError> {
+    /// Decodes the value of a row.
+    pub fn decode(key: Key, value: Bytes) -> Result<Record, prost::DecodeError> {
         // Decoding from a slice copies the byte fields. They would otherwise keep the whole frame
         // that the row arrived in alive.
         let value = &value[..];
-        Ok(Some(match key.kind {
-            b'c' => Record::Cluster(Cluster::decode(value)?),
-            b'n' => Record::Node(Node::decode(value)?),
-            b't' => Record::Table(Table::decode(value)?),
-            b'g' => Record::Group(GroupRecord::decode(value)?),
-            b'r' => Record::Reply(key.id, Reply::decode(value)?),
-            b'p' => Record::Regions(Regions::decode(value)?),
-            b'a' => Record::Archive(Archive::decode(value)?),
-            b'j' => Record::Job(Job::decode(value)?),
-            b'k' => Record::Task(Task::decode(value)?),
-            _ => return Ok(None),
-        }))
+        Ok(match key.kind {
+            RecordKind::Cluster => Record::Cluster(Cluster::decode(value)?),
+            RecordKind::Node => Record::Node(Node::decode(value)?),
+            RecordKind::Table => Record::Table(Table::decode(value)?),
+            RecordKind::Group => Record::Group(GroupRecord::decode(value)?),
+            RecordKind::Reply => Record::Reply(key.id, Reply::decode(value)?),
+            RecordKind::Regions => Record::Regions(Regions::decode(value)?),
+            RecordKind::Archive => Record::Archive(Archive::decode(value)?),
+            RecordKind::Job => Record::Job(Job::decode(value)?),
+            RecordKind::Task => Record::Task(Task::decode(value)?),
+        })
     }
 }
 

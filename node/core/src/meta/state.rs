@@ -18,7 +18,8 @@ use super::groups::Groups;
 use super::indexes::prune_index_settings;
 use super::leaderless;
 use super::records::{
-    Cluster, GroupRecord, Key, Member, Node, NodeState, Record, Reply, Role, Table, TableState,
+    Cluster, GroupRecord, Key, Member, Node, NodeState, Record, RecordKind, Reply, Role, Table,
+    TableState,
 };
 use super::regions::Regions;
 use super::shared::SharedMap;
@@ -29,6 +30,7 @@ use super::wire::{
 use crate::api::table_settings::TAGS_MAX;
 use crate::ids::RequestId;
 use crate::ids::{GroupId, NodeId};
+use crate::stored::Undecodable;
 use crate::tables::{TableSettings, TableSettingsChange};
 use crate::version::{self, Feature};
 
@@ -246,7 +248,10 @@ impl MetaState {
     /// If the row is a table that `other` has too, shares the record instead of holding a copy.
     /// Tables make up most of large metadata.
     pub(super) fn share_table(&mut self, key: &[u8], other: &MetaState) {
-        if let Some(Key { kind: b't', id }) = Key::decode(key)
+        if let Some(Key {
+            kind: RecordKind::Table,
+            id,
+        }) = Key::decode(key)
             && let Some(table) = other.tables.get_shared(&id)
             && self.tables.get(&id) == Some(table)
         {
@@ -254,24 +259,25 @@ impl MetaState {
         }
     }
 
-    /// Stores a row, or removes it if `value` is `None`. Fails without any change if the value
+    /// Stores a row, or removes it if `value` is `None`. Fails without any change if the row
     /// cannot be decoded.
     pub fn put_row(
         &mut self,
         key: &[u8],
         value: Option<Bytes>,
-    ) -> std::result::Result<(), prost::DecodeError> {
-        let Some(key) = Key::decode(key) else {
+    ) -> std::result::Result<(), Undecodable> {
+        const WHAT: &str = "a metadata row";
+        let invalid = |why| Undecodable::new(WHAT, format!("the row {key:02x?} {why}"));
+        let key = Key::decode(key).ok_or_else(|| invalid("has an unknown key"))?;
+        let Some(value) = value else {
+            self.remove(key);
             return Ok(());
         };
-        match value {
-            Some(value) => {
-                if let Some(record) = Record::decode(key, value)? {
-                    self.put(record);
-                }
-            }
-            None => self.remove(key),
+        let record = Record::decode(key, value).map_err(|why| Undecodable::new(WHAT, why))?;
+        if record.key() != key || !record.is_valid() {
+            return Err(invalid("has an invalid value"));
         }
+        self.put(record);
         Ok(())
     }
 
@@ -331,24 +337,24 @@ impl MetaState {
 
     fn remove(&mut self, key: Key) {
         match key.kind {
-            b'n' => drop(self.nodes.remove(&key.id)),
-            b't' => {
+            RecordKind::Node => drop(self.nodes.remove(&key.id)),
+            RecordKind::Table => {
                 self.set_keyspaces(key.id, Vec::new());
                 if let Some(table) = self.tables.remove(&key.id) {
                     self.deleted.remove(&key.id);
                     self.free_name(&table);
                 }
             }
-            b'g' => drop(self.groups.remove(&key.id)),
-            b'a' => drop(self.archives.remove(&key.id)),
-            b'j' => drop(self.jobs.remove(&key.id)),
-            b'k' => drop(self.tasks.remove(&key.id)),
-            b'r' => {
+            RecordKind::Group => drop(self.groups.remove(&key.id)),
+            RecordKind::Archive => drop(self.archives.remove(&key.id)),
+            RecordKind::Job => drop(self.jobs.remove(&key.id)),
+            RecordKind::Task => drop(self.tasks.remove(&key.id)),
+            RecordKind::Reply => {
                 if let Some(reply) = self.replies.remove(&key.id) {
                     self.reply_numbers.remove(&reply.id);
                 }
             }
-            _ => {}
+            RecordKind::Cluster | RecordKind::Regions => {}
         }
     }
 
@@ -359,12 +365,15 @@ impl MetaState {
             .get(&request.id)
             .and_then(|n| self.replies.get(n))
         {
-            let outcome = prost::Message::decode(reply.outcome.clone()).unwrap_or_default();
+            let outcome = Outcome::decode(reply.outcome.clone());
+            let outcome =
+                outcome.expect("`store_reply` has encoded it, or `put_row` has checked it");
             return (outcome, Vec::new());
         }
         let mut edit = Edit {
             state: self,
             changed: Vec::new(),
+            has_invalid_row: false,
         };
         let result = match &request.change {
             Some(Change::ReserveNode(c)) => edit.reserve_node(&c.name),
@@ -383,7 +392,7 @@ impl MetaState {
             Some(Change::DescribeNode(c)) => edit.describe_node(c),
             Some(Change::ChangeRing(c)) => edit.change_ring(c),
             Some(Change::NodeChange(c)) => edit.change_node(c),
-            Some(Change::Configure(c)) => edit.configure(c),
+            Some(Change::Configure(c)) => edit.atomically(|edit| edit.configure(c)),
             Some(Change::SetTargets(c)) => edit.set_targets(c),
             Some(Change::ApplyReports(c)) => edit.apply_reports(c),
             Some(Change::AcquireRestartLock(c)) => edit.acquire_restart_lock(c),
@@ -449,10 +458,13 @@ fn global_indexes(table: &Table) -> impl Iterator<Item = u64> {
 pub(super) struct Edit<'a> {
     pub(super) state: &'a mut MetaState,
     changed: Vec<Row>,
+    /// Whether [`MetaState::put_row`] would reject one of the rows.
+    has_invalid_row: bool,
 }
 
 impl Edit<'_> {
     pub(super) fn set(&mut self, record: Record) {
+        self.has_invalid_row |= !record.is_valid();
         self.changed.push(Row {
             key: record.key().encode(),
             value: Some(record.encode()),
@@ -471,7 +483,16 @@ impl Edit<'_> {
     /// Runs a command that may be rejected after it has written rows, and undoes them in that case.
     fn atomically(&mut self, command: impl FnOnce(&mut Self) -> Result<u64>) -> Result<u64> {
         let (state, rows) = (self.state.clone(), self.changed.len());
-        command(self).inspect_err(|_| {
+        let result = match command(self) {
+            // These commands copy definitions or settings from their requests. No node could start
+            // with such a row on its disk.
+            Ok(_) if self.has_invalid_row => reject(
+                MetaRejection::Invalid,
+                "the request has a value that this build does not know",
+            ),
+            result => result,
+        };
+        result.inspect_err(|_| {
             *self.state = state;
             self.changed.truncate(rows);
         })
@@ -488,9 +509,8 @@ impl Edit<'_> {
             },
         ));
         while self.state.replies.len() > REPLIES_MAX {
-            let Some(oldest) = self.state.replies.keys().next().copied() else {
-                break;
-            };
+            let oldest = self.state.replies.keys().next().copied();
+            let oldest = oldest.expect("there are more replies than the limit");
             self.unset(Key::reply(oldest));
         }
     }

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::state::MetaState;
 use super::wire::{Cursor, MetaEvents, MetaWatch, Row};
 use crate::mutants::{Mutant, active};
+use crate::stored::Undecodable;
 
 /// The default size of a page, in bytes. A page ends with the row that reaches this size.
 pub const PAGE_BYTES: usize = 512 << 10;
@@ -239,7 +240,7 @@ fn take_page(rows: impl Iterator<Item = Row>, page_bytes: usize) -> (Vec<Row>, b
 /// What a page did to a [`Download`].
 #[derive(Debug, PartialEq)]
 pub enum Received {
-    /// The page was a duplicate, out of order, empty or malformed.
+    /// The page was a duplicate, out of order or empty.
     Ignored,
     /// The transfer has more pages.
     Partial,
@@ -287,11 +288,18 @@ impl Download {
     }
 
     /// Adds a page. `current` is the state that the watcher has published.
-    pub fn receive(&mut self, current: &MetaState, page: &MetaEvents) -> Received {
+    ///
+    /// # Errors
+    /// Fails if a row cannot be decoded. The whole transfer is then dropped.
+    pub fn receive(
+        &mut self,
+        current: &MetaState,
+        page: &MetaEvents,
+    ) -> Result<Received, Undecodable> {
         self.drop_if_obsolete(current);
         if page.revision <= current.revision() || !page.snapshot && page.base != current.revision()
         {
-            return Received::Ignored;
+            return Ok(Received::Ignored);
         }
         let at = Cursor {
             snapshot: page.snapshot,
@@ -303,7 +311,7 @@ impl Download {
         let starts = page.offset == 0 && (expected.is_none() || expected == page.replaces);
         let mut transfer = match self.transfer.take_if(|_| starts || expected == Some(at)) {
             Some(transfer) if !starts => transfer,
-            None if !starts => return Received::Ignored,
+            None if !starts => return Ok(Received::Ignored),
             _ => Transfer {
                 base: current.revision(),
                 cursor: at,
@@ -315,12 +323,10 @@ impl Download {
             },
         };
         for row in &page.rows {
-            if transfer.state.put_row(&row.key, row.value.clone()).is_err() {
-                return Received::Ignored;
-            }
+            transfer.state.put_row(&row.key, row.value.clone())?;
             transfer.state.share_table(&row.key, current);
         }
-        if page.partial {
+        Ok(if page.partial {
             transfer.cursor.offset += page.rows.len() as u64;
             self.transfer = Some(transfer);
             Received::Partial
@@ -328,7 +334,7 @@ impl Download {
             Received::Complete(Box::new(transfer.state))
         } else {
             Received::Ignored
-        }
+        })
     }
 }
 

@@ -163,9 +163,7 @@ impl MetadataClient {
             }
             return;
         }
-        let Some(done) = self.pending.remove(&reply.id) else {
-            return;
-        };
+        let done = self.pending.remove(&reply.id).expect("it was found above");
         self.expired_tries = 0;
         if let Some(Change::Register(_)) = done.request.change {
             self.registering = false;

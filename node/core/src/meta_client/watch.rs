@@ -30,7 +30,7 @@ pub(super) struct Watch {
 impl MetadataClient {
     /// Handles a page of the watch. Unless the page is ignored, the caller must publish a complete
     /// state and then call [`Self::request_next_page`].
-    pub fn on_events(&mut self, cx: &mut Context, events: &MetaEvents) -> Received {
+    pub fn on_events(&mut self, cx: &mut Context, from: NodeId, events: &MetaEvents) -> Received {
         if events.leader > 0 {
             self.leader_hint = Some(NodeId(events.leader));
             self.note_leader(cx);
@@ -39,6 +39,10 @@ impl MetadataClient {
             return Received::Ignored;
         }
         let received = self.watch.download.receive(&cx.view.state, events);
+        let received = received.unwrap_or_else(|error| {
+            cx.report_malformed_transfer(GroupId::META, from, &error);
+            Received::Ignored
+        });
         match received {
             Received::Partial if events.snapshot => cx.counts.meta_snapshot_pages += 1,
             Received::Partial => cx.counts.meta_history_pages += 1,
@@ -86,5 +90,35 @@ impl MetadataClient {
     /// Ends the watch, because views come from the local replica.
     pub fn stop_watch(&mut self) {
         self.watch = Watch::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::fixtures::single_node_cluster;
+    use crate::reactor::fixtures::{config, has_reported_undecodable};
+    use crate::stored::fixtures::GARBAGE;
+    use crate::time::Now;
+
+    #[test]
+    fn page_with_undecodable_row_is_rejected_and_reported() {
+        let state = single_node_cluster();
+        let mut page = MetaEvents {
+            snapshot: true,
+            revision: state.revision(),
+            rows: state.rows(),
+            ..Default::default()
+        };
+        let mut cx = Context::new(config(), Now::default());
+        let mut client = MetadataClient::default();
+        let received = client.on_events(&mut cx, NodeId(2), &page);
+        assert!(matches!(received, Received::Complete(_)));
+        page.rows.last_mut().unwrap().value = Some(GARBAGE);
+        assert_eq!(
+            client.on_events(&mut cx, NodeId(2), &page),
+            Received::Ignored
+        );
+        assert!(has_reported_undecodable(&cx) && cx.counts.bad_frames == 1);
     }
 }

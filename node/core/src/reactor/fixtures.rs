@@ -8,7 +8,10 @@ use raft::eraftpb::{ConfState, HardState, Message, MessageType};
 
 use super::{Config, Reactor, Tuning};
 use crate::consensus::GroupLog;
+use crate::context::Context;
+use crate::context::io::Output;
 use crate::context::replicas::StateMachine;
+use crate::events::Kind;
 use crate::health::Monitor;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
@@ -119,4 +122,17 @@ pub fn leader_of_three(id: GroupId) -> Reactor {
     }
     assert!(group.is_caught_up(ReplicaId(3), now));
     reactor
+}
+
+/// Whether the node has been marked as damaged.
+pub fn is_damaged(cx: &Context) -> bool {
+    cx.config.health.tick(&cx.view, 0, cx.now);
+    cx.config.health.assessment().damage.is_some()
+}
+
+/// Whether a record was reported as undecodable without blaming this node's disk.
+pub fn has_reported_undecodable(cx: &Context) -> bool {
+    let is_report =
+        |it: &Output| matches!(it, Output::Event(event) if event.kind == Kind::DataInconsistent);
+    cx.outbox.outputs.iter().any(is_report) && !is_damaged(cx)
 }

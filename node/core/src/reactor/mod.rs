@@ -96,7 +96,7 @@ impl Reactor {
     /// picks its own.
     ///
     /// # Errors
-    /// Fails if the engine cannot be read or a replica's state cannot be decoded.
+    /// Fails if the engine cannot be read or a stored record cannot be decoded.
     pub fn start(
         config: Config,
         store: &dyn Reader,

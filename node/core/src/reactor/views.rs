@@ -123,7 +123,7 @@ impl Reactor {
 
     /// Handles a page of the metadata watch.
     pub(super) fn on_watch_page(&mut self, from: NodeId, events: &MetaEvents) {
-        match self.meta_client.on_events(&mut self.cx, events) {
+        match self.meta_client.on_events(&mut self.cx, from, events) {
             Received::Ignored => return,
             Received::Partial => {}
             Received::Complete(state) => self.publish(*state),

@@ -11,19 +11,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kv_model::encoding::key::{ITEM_INDEX, RowKey};
+use kv_model::encoding::key::ITEM_INDEX;
 use kv_model::encoding::record::Record;
-use prost::Message as _;
 
 use super::wire::{Digest, RangeDigest, Request, RowBatch, TABLE_BYTES, TableAddress};
-use crate::api::change_log::{ChangeRecord, position_of};
+use crate::api::change_log::position_of;
 use crate::api::{Row, RowSource, Rows, RowsResponse};
 use crate::context::config::RegionTuning;
 use crate::meta::regions::{GlobalTable, MemberState};
 use crate::mutants::{Mutant, active};
-use crate::partition::command::Cause;
-use crate::partition::command::ReplicaState;
+use crate::partition::command::{Cause, ReplicaState};
 use crate::partition::replicated::with_explicit_version;
+use crate::stored::{self, Undecodable};
 use crate::time::HlcTimestamp;
 
 /// The maximum number of tombstones that one batch purges.
@@ -129,7 +128,7 @@ impl Job {
     }
 
     /// Derives the plan of a read from `cursor`. `horizon` is the partition's horizon when the read
-    /// began. Returns `None` if a row cannot be decoded.
+    /// began. Returns `None` if the receiver is no longer a peer.
     pub fn plan(
         self,
         state: &ReplicaState,
@@ -137,9 +136,9 @@ impl Job {
         cursor: &Cursor,
         horizon: u64,
         read: &RowsResponse,
-    ) -> Option<Plan> {
+    ) -> Result<Option<Plan>, Undecodable> {
         if self == Job::Feed {
-            return plan_feed(address, cursor, read);
+            return plan_feed(address, cursor, read).map(Some);
         }
         let mut plan = Plan::default();
         plan.next.offset = cursor.offset;
@@ -151,7 +150,10 @@ impl Job {
         };
         match self {
             Job::Scan => {
-                let is_full = state.regions.as_ref()?.peer(address.to)?.link.is_full;
+                let Some(peer) = state.regions.as_ref().and_then(|it| it.peer(address.to)) else {
+                    return Ok(None);
+                };
+                let is_full = peer.link.is_full;
                 let items = items.iter();
                 let items = items.filter(|(_, r)| is_full || r.version().clock > horizon);
                 plan.request = batch(address, items.map(send).collect(), true, 0);
@@ -186,19 +188,23 @@ impl Job {
                 }
             }
         }
-        Some(plan)
+        Ok(Some(plan))
     }
 }
 
 /// Sends the latest local write to each row.
-fn plan_feed(address: TableAddress, cursor: &Cursor, read: &RowsResponse) -> Option<Plan> {
+fn plan_feed(
+    address: TableAddress,
+    cursor: &Cursor,
+    read: &RowsResponse,
+) -> Result<Plan, Undecodable> {
     let mut plan = Plan {
         next: cursor.clone(),
         ..Default::default()
     };
     let mut latest = BTreeMap::new();
     for row in &read.rows {
-        let change = ChangeRecord::decode(row.value.clone()).ok()?;
+        let change = stored::change(row)?;
         plan.next = Cursor {
             at: position_of(&row.key),
             offset: change.logged_bytes,
@@ -209,14 +215,14 @@ fn plan_feed(address: TableAddress, cursor: &Cursor, read: &RowsResponse) -> Opt
         // A change without a vector precedes the partition's first epoch, and so its first scan.
         if (change.cause() != Cause::Replication || active(Mutant::EchoesReplicated))
             && let Some(record) = change.new.or(change.tombstone)
-            && !Record::parse(&record).ok()?.vector.is_empty()
+            && !stored::record(&record)?.vector.is_empty()
         {
             latest.insert(change.row.slice(TABLE_BYTES..), record);
         }
     }
     let rows = latest.into_iter().map(|(key, value)| Row { key, value });
     plan.request = batch(address, rows.collect(), false, 0);
-    Some(plan)
+    Ok(plan)
 }
 
 fn batch(
@@ -233,16 +239,15 @@ fn batch(
     }))
 }
 
-/// Returns the items and tombstones among raw rows, without the entries of local indexes. Returns
-/// `None` if a row cannot be decoded.
-pub(super) fn items_of(rows: &[Row]) -> Option<Vec<(&Row, Record<'_>)>> {
+/// Returns the items and tombstones among raw rows, without the entries of local indexes.
+pub(super) fn items_of(rows: &[Row]) -> Result<Vec<(&Row, Record<'_>)>, Undecodable> {
     let mut items = Vec::with_capacity(rows.len());
     for row in rows {
-        if RowKey::parse(&row.key).ok()?.index == ITEM_INDEX {
-            items.push((row, Record::parse(&row.value).ok()?));
+        if stored::row_key(&row.key)?.index == ITEM_INDEX {
+            items.push((row, stored::record(&row.value)?));
         }
     }
-    Some(items)
+    Ok(items)
 }
 
 /// Whether a record counts in a digest. Newer versions may be in flight, and each region purges its

@@ -8,8 +8,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use prost::Message as _;
-
 use super::conflicts::ConflictLog;
 use super::jobs::{is_compared, items_of, successor};
 use super::validate::is_valid_row;
@@ -25,6 +23,7 @@ use crate::context::io::Request;
 use crate::gateway::Requester;
 use crate::meta::state::table_end;
 use crate::partition::replicated::Findings;
+use crate::stored::{self, Undecodable};
 
 /// The maximum number and size, in bytes, of the operations that a reactor has in its gateway.
 const IN_FLIGHT_MAX: usize = 1024;
@@ -240,11 +239,15 @@ impl Receiver {
     }
 
     fn on_page(&mut self, cx: &mut Context, number: u64, asked: &Rows, page: &RowsResponse) {
+        let items = match items_of(&page.rows) {
+            Ok(items) => items,
+            Err(error) => return self.fail(cx, number, &error),
+        };
         let request = self.requests.get_mut(&number);
         let Some(comparison) = request.and_then(|request| request.comparison.as_mut()) else {
             return;
         };
-        for (row, record) in items_of(&page.rows).unwrap_or_default() {
+        for (row, record) in items {
             if is_compared(&record, comparison.range.horizon) {
                 comparison.digest.add_item(&row.key, record.version());
                 comparison.items += 1;
@@ -300,8 +303,12 @@ impl Receiver {
                 self.on_page(cx, number, asked, &page);
             }
             (Operation::Write(write), Ok(api::Response::Write(written))) => {
-                let findings = written.attributes.and_then(|f| Findings::decode(f).ok());
-                self.on_written(cx, number, &write.row, &findings.unwrap_or_default());
+                // A write without findings omits them.
+                let findings = written.attributes.unwrap_or_default();
+                match stored::message("the findings of a replicated write", findings) {
+                    Ok(findings) => self.on_written(cx, number, &write.row, &findings),
+                    Err(error) => self.fail(cx, number, &error),
+                }
             }
             (_, Err(error @ (Error::Validation(_) | Error::TableNotFound(_)))) => {
                 let failure = Failure::new(error.to_string());
@@ -330,9 +337,73 @@ impl Receiver {
         }
     }
 
+    /// Fails a request because of a partition's response, which may have come from another node.
+    fn fail(&mut self, cx: &mut Context, number: u64, error: &Undecodable) {
+        if let Some(request) = self.requests.get(&number) {
+            cx.report_undecodable(request.table, error);
+        }
+        self.finish(
+            cx,
+            number,
+            Response::Failure(Failure::new(error.to_string())),
+        );
+    }
+
     fn finish(&mut self, cx: &mut Context, number: u64, response: Response) {
         if let Some(request) = self.requests.remove(&number) {
             respond(cx, request.token, response);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::io::Output;
+    use crate::reactor::fixtures::{config, has_reported_undecodable};
+    use crate::regions::wire::decode_response;
+    use crate::stored::fixtures::{GARBAGE, bad_rows, item_row};
+    use crate::time::Now;
+
+    /// Whether a peer's request fails, and is reported, if a partition responds like this.
+    fn fails(operation: Operation, response: api::Response) -> bool {
+        let (cx, mut receiver) = (
+            &mut Context::new(config(), Now::default()),
+            Receiver::default(),
+        );
+        let number = receiver.admit(cx, 1, "west".into(), 1, 1, 0).unwrap();
+        receiver.on_result(cx, (number, operation), Ok(response));
+        let has_failed = cx.outbox.outputs.iter().any(|output| {
+            matches!(output, Output::RegionResponse { payload, .. }
+                if decode_response(payload.clone()).is_err())
+        });
+        has_failed && has_reported_undecodable(cx)
+    }
+
+    #[test]
+    fn undecodable_row_fails_a_comparison() {
+        let fails_on = |row| {
+            let page = RowsResponse {
+                rows: vec![row],
+                ..Default::default()
+            };
+            fails(Operation::Rows(Rows::default()), api::Response::Rows(page))
+        };
+        assert!(!fails_on(item_row()) && bad_rows().into_iter().all(fails_on));
+    }
+
+    #[test]
+    fn undecodable_findings_fail_a_batch() {
+        let fails_on = |attributes| {
+            let written = api::WriteResponse {
+                attributes,
+                ..Default::default()
+            };
+            fails(
+                Operation::Write(Write::default()),
+                api::Response::Write(written),
+            )
+        };
+        assert!(!fails_on(None) && fails_on(Some(GARBAGE)));
     }
 }

@@ -322,6 +322,10 @@ impl Sender {
                 {
                     let address = TableAddress::new(led.table, led.global, id.member);
                     let plan = id.job.plan(led.state, address, task.ahead(), horizon, rows);
+                    let plan = plan.unwrap_or_else(|error| {
+                        cx.report_damage(id.group, &error);
+                        None
+                    });
                     plan.map(|plan| (led.table.id, plan))
                 }
                 _ => None,
@@ -336,9 +340,10 @@ impl Sender {
 
     /// Sends the requests of a plan as one batch.
     fn execute(&mut self, cx: &mut Context, id: TaskId, read: u64, table: u64, plan: Plan) {
-        let Some(task) = self.tasks.get_mut(&id) else {
-            return;
-        };
+        let task = self
+            .tasks
+            .get_mut(&id)
+            .expect("the plan was just derived from the task");
         if task.batches.is_empty() {
             task.behind_ms = plan.first_ms;
         }
@@ -475,5 +480,69 @@ fn purge_request(token: u64, table: u64, row: bytes::Bytes, now_us: u64) -> io::
             ..Default::default()
         }),
         deadline_us: now_us + RESPONSE_TIMEOUT_US,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{Row, RowsResponse};
+    use crate::changefeed::fixtures::{define_table, leader};
+    use crate::meta::regions::{MemberState, TableMember};
+    use crate::reactor::fixtures::is_damaged;
+    use crate::stored::fixtures::{bad_changes, bad_rows, change_row, item_row};
+
+    /// Gives a job one row. Returns whether the job has moved on or planned a batch, and whether
+    /// the node is damaged.
+    fn process(job: Job, row: Row) -> (bool, bool) {
+        let (group, mut reactor) = (GroupId(3), leader(Vec::new()));
+        let member = TableMember {
+            state: MemberState::Active as i32,
+            ..Default::default()
+        };
+        let global = GlobalTable {
+            members: vec![member],
+            ..Default::default()
+        };
+        let table = Table {
+            global: Some(Box::new(global)),
+            ..Default::default()
+        };
+        let cx = &mut reactor.cx;
+        define_table(cx, table);
+        let id = TaskId {
+            group,
+            job,
+            member: 1,
+        };
+        let task = Task {
+            term: led(cx, group).unwrap().term,
+            reading: Some((7, 0)),
+            ..Default::default()
+        };
+        let mut sender = Sender::default();
+        sender.tasks.insert(id, task);
+        sender.reads.insert(7, (id, Charge::default()));
+        let read = RowsResponse {
+            last: Some(row.key.clone()),
+            rows: vec![row],
+            log: None,
+        };
+        sender.on_read(cx, 7, ReadResult::Response(api::Response::Rows(read)));
+        (!sender.tasks[&id].ahead().at.is_empty(), is_damaged(cx))
+    }
+
+    #[test]
+    fn no_job_passes_an_undecodable_record() {
+        assert_eq!(process(Job::Feed, change_row(|_| {})), (true, false));
+        for row in bad_changes() {
+            assert_eq!(process(Job::Feed, row), (false, true));
+        }
+        assert_eq!(process(Job::Purge, item_row()), (true, false));
+        for job in [Job::Scan, Job::Compare, Job::Purge] {
+            for row in bad_rows() {
+                assert_eq!(process(job, row), (false, true), "{job:?}");
+            }
+        }
     }
 }

@@ -284,7 +284,7 @@ impl Lifecycle {
         let command = Command {
             term: 1,
             range_version: record.range_version,
-            kind: Some(CommandKind::Bootstrap(initial)),
+            kind: Some(CommandKind::Bootstrap(initial.clone())),
             ..Default::default()
         };
         let entry = Entry {
@@ -304,7 +304,7 @@ impl Lifecycle {
             hard_state: Some(hard_state.clone()),
             ..Default::default()
         });
-        if start_from_bootstrap_entry(cx, replica, vec![entry], hard_state, false) {
+        if start_from_bootstrap_entry(cx, replica, initial, vec![entry], hard_state, false) {
             // A different member campaigns first in each partition of a table, which spreads the
             // leaders.
             let member_index = (record.id % record.members.len().max(1) as u64) as usize;
@@ -320,22 +320,15 @@ impl Lifecycle {
     }
 }
 
-/// Starts a replica from a log whose first entry holds its initial state.
+/// Starts a replica from a log whose first entry holds its initial `state`.
 pub(super) fn start_from_bootstrap_entry(
     cx: &mut Context,
     replica: ReplicaId,
+    mut state: ReplicaState,
     entries: Vec<Entry>,
     hard_state: HardState,
     restarted: bool,
 ) -> bool {
-    let first = entries.first().and_then(|e| Command::decode_entry(&e.data));
-    let Some(Command {
-        kind: Some(CommandKind::Bootstrap(mut state)),
-        ..
-    }) = first
-    else {
-        return false;
-    };
     state.replica = replica.0;
     (state.applied_index, state.applied_term) = (1, 1);
     let locations = state

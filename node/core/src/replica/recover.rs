@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use prost::Message as _;
 use raft::eraftpb::HardState;
 
 use super::lifecycle::{Lifecycle, start_from_bootstrap_entry};
@@ -19,22 +18,28 @@ use crate::context::replicas::StateMachine;
 use crate::context::reservations::{RangeReservations, holds_rows};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
-use crate::partition::command::{Command, CommandKind, DedupEntry, ReplicaState, replica_ranges};
+use crate::partition::command::{Command, CommandKind, ReplicaState, replica_ranges};
+use crate::partition::committed::Unapplied;
 use crate::partition::dedup::DedupTable;
-use crate::partition::intents::{Intent, Intents};
+use crate::partition::intents::Intents;
 use crate::partition::{Partition, PartitionState};
 use crate::store;
 use crate::store::{ColumnFamily, KeyRange, LogWrite, Reader, RecoveredLog};
+use crate::stored::{self, Undecodable};
+use crate::version::NEWEST;
 
 /// Why a reactor cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot read the storage engine")]
     Store(#[from] store::Error),
-    #[error("cannot decode a replica's state")]
-    State(#[from] prost::DecodeError),
-    #[error("cannot replay a log")]
-    Entry(#[from] crate::partition::committed::Unapplied),
+    #[error(transparent)]
+    Undecodable(#[from] Undecodable),
+    /// The data is intact, and a newer build can read it.
+    #[error("a log begins with a command that this build does not know: run a newer build")]
+    UnknownCommand,
+    #[error(transparent)]
+    Entry(#[from] Unapplied),
 }
 
 impl Lifecycle {
@@ -55,37 +60,14 @@ impl Lifecycle {
                 self.replica_tombstones.insert(log.replica, cx.now.mono_us);
                 continue;
             }
-            let state = states.remove(&log.replica);
-            let initial = || {
-                log.entries
-                    .first()
-                    .filter(|e| e.index == 1)
-                    .and_then(|e| Command::decode_entry(&e.data))
-            };
-            let group = match (&state, initial()) {
-                (Some(state), _) => Some(state.group()),
-                (
-                    None,
-                    Some(Command {
-                        kind: Some(CommandKind::Bootstrap(initial)),
-                        ..
-                    }),
-                ) => Some(initial.group()),
-                (None, _) => None,
-            };
-            match (group, state) {
-                (Some(group), _) if !cx.owns(group) => {}
-                (Some(_), Some(state)) => resume(cx, state, log, store)?,
-                (Some(_), None) => {
-                    start_from_bootstrap_entry(
-                        cx,
-                        log.replica,
-                        log.entries.clone(),
-                        log.hard_state.clone(),
-                        true,
-                    );
+            match (states.remove(&log.replica), initial_state(log)?) {
+                (Some(state), _) | (None, Some(state)) if !cx.owns(state.group()) => {}
+                (Some(state), _) => resume(cx, state, log, store)?,
+                (None, Some(initial)) => {
+                    let (entries, hard_state) = (log.entries.clone(), log.hard_state.clone());
+                    start_from_bootstrap_entry(cx, log.replica, initial, entries, hard_state, true);
                 }
-                (None, _) => drop(self.unclaimed_logs.insert(log.replica, log.clone())),
+                (None, None) => drop(self.unclaimed_logs.insert(log.replica, log.clone())),
             }
         }
         for state in states.into_values() {
@@ -119,8 +101,8 @@ impl Lifecycle {
                     .replica_tombstones
                     .contains_key(&ReplicaId(state.replica))
             {
-                let kept = rows(store, &kept_ranges(&state))?;
-                recover_split_child(cx, state, dedup_table_of(&kept), intents_of(&kept));
+                let kept = KeptRows::read(store, &state)?;
+                recover_split_child(cx, state, kept.requests, kept.intents);
             } else {
                 self.leftover_states.insert(state.group(), state);
             }
@@ -129,7 +111,7 @@ impl Lifecycle {
     }
 }
 
-fn raft_logs(logs: &[RecoveredLog]) -> impl Iterator<Item = &RecoveredLog> {
+pub(crate) fn raft_logs(logs: &[RecoveredLog]) -> impl Iterator<Item = &RecoveredLog> {
     logs.iter()
         .filter(|log| store::root_of_log(log.replica).is_none() && log.replica != store::MARKS_LOG)
 }
@@ -193,12 +175,7 @@ fn resume(
         let metadata = read_metadata(store, &state)?;
         metadata_machine(cx, state, metadata)
     } else {
-        let kept = rows(store, &kept_ranges(&state))?;
-        let partition = Partition::new(PartitionState::new(
-            state,
-            dedup_table_of(&kept),
-            intents_of(&kept),
-        ));
+        let partition = Partition::new(KeptRows::read(store, &state)?.with(state));
         StateMachine::Partition(Box::new(partition))
     };
     cx.add_replica(id, replica, log, locations, true, machine);
@@ -217,9 +194,7 @@ impl RangeReservations {
     ) -> Result<RangeReservations, Error> {
         let mut ranges = BTreeMap::new();
         for log in raft_logs(logs) {
-            let first = log.entries.first().filter(|entry| entry.index == 1);
-            let command = first.and_then(|entry| Command::decode_entry(&entry.data));
-            if let Some(CommandKind::Bootstrap(state)) = command.and_then(|command| command.kind) {
+            if let Some(state) = initial_state(log)? {
                 ranges.insert(log.replica, (state.start, state.end));
             }
         }
@@ -232,12 +207,19 @@ impl RangeReservations {
     }
 }
 
-/// The ranges that hold a replica's dedup table and intents.
-pub(crate) fn kept_ranges(state: &ReplicaState) -> Vec<KeyRange> {
-    replica_ranges(state)
-        .into_iter()
-        .filter(|range| range.column_family == ColumnFamily::State)
-        .collect()
+/// Returns the state with which a Raft log begins, if its bootstrap entry is still there.
+pub(crate) fn initial_state(log: &RecoveredLog) -> Result<Option<ReplicaState>, Error> {
+    let Some(first) = (log.entries.first()).filter(|it| it.index == 1 && !it.data.is_empty())
+    else {
+        return Ok(None);
+    };
+    let why = "its format is unknown, or its content is malformed";
+    let command = Command::decode_entry(&first.data);
+    let command = command.ok_or_else(|| Undecodable::new("the first entry of a log", why))?;
+    match command.kind.ok_or(Error::UnknownCommand)? {
+        CommandKind::Bootstrap(state) => Ok(Some(state)),
+        _ => Ok(None),
+    }
 }
 
 /// The states of all replicas in the engine.
@@ -252,7 +234,7 @@ pub(crate) fn read_states(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, Repl
     store.scan(
         &range,
         false,
-        &mut |_, value| match ReplicaState::decode(value) {
+        &mut |_, value| match stored::replica_state(value) {
             Ok(state) => {
                 states.insert(ReplicaId(state.replica), state);
                 true
@@ -271,16 +253,19 @@ pub(crate) fn read_metadata(
     store: &dyn Reader,
     replica: &ReplicaState,
 ) -> Result<MetaState, Error> {
-    let mut state = MetaState::default();
+    let (mut state, mut bad) = (MetaState::default(), None);
     let ranges = replica_ranges(replica).into_iter();
     for range in ranges.filter(|range| range.column_family == ColumnFamily::Meta) {
         store.scan(&range, false, &mut |key, value| {
-            // A row that cannot be decoded was written by a newer version.
-            let _ = state.put_row(key, Some(Bytes::copy_from_slice(value)));
+            let stored = state.put_row(key, Some(Bytes::copy_from_slice(value)));
+            bad = bad.take().or(stored.err());
             true
         })?;
     }
-    Ok(state)
+    // The rows of a newer cluster version are not corrupt. The node stops with `Fatal::OldBuild`
+    // when it publishes that version.
+    let bad = bad.filter(|_| state.cluster.cluster_version <= NEWEST);
+    bad.map_or(Ok(state), |error| Err(error.into()))
 }
 
 pub(crate) fn rows(
@@ -301,33 +286,197 @@ pub(crate) fn rows(
     Ok(out)
 }
 
-fn index_of_request(key: &[u8]) -> Option<u64> {
-    (key.first() == Some(&b'q')).then(|| key.get(9..17)?.try_into().ok().map(u64::from_be_bytes))?
+/// The rows of a partition that the core also keeps in memory.
+#[derive(Debug, Default)]
+pub(crate) struct KeptRows {
+    pub requests: DedupTable,
+    pub intents: Intents,
 }
 
-/// Builds the dedup table from a group's state rows, which must be in key order.
-pub(crate) fn dedup_table_of(pairs: &[(ColumnFamily, Bytes, Bytes)]) -> DedupTable {
-    let mut table = DedupTable::default();
-    for (keyspace, key, value) in pairs {
-        if let (ColumnFamily::State, Some(index)) = (keyspace, index_of_request(key)) {
-            if let Ok(dedup_entry) = DedupEntry::decode(value.clone()) {
-                table.load(index, dedup_entry);
+impl KeptRows {
+    pub fn with(self, replica: ReplicaState) -> PartitionState {
+        PartitionState::new(replica, self.requests, self.intents)
+    }
+
+    pub fn read(store: &dyn Reader, state: &ReplicaState) -> Result<KeptRows, Error> {
+        let mut ranges = replica_ranges(state);
+        ranges.retain(|range| range.column_family == ColumnFamily::State);
+        let mut kept = KeptRows::default();
+        for (_, key, value) in rows(store, &ranges)? {
+            kept.add(&key, value)?;
+        }
+        Ok(kept)
+    }
+
+    /// Adds a row of [`ColumnFamily::State`]. The rows must be added in key order.
+    pub fn add(&mut self, key: &Bytes, value: Bytes) -> Result<(), Undecodable> {
+        match (key.first(), key.get(9..).map(<[u8; 8]>::try_from)) {
+            (Some(b'i'), _) => {
+                let intent = stored::message("an intent", value)?;
+                self.intents.load(key.slice(1..), intent);
+            }
+            (Some(b'q'), Some(Ok(index))) => {
+                let entry = stored::message("a row of the dedup table", value)?;
+                self.requests.load(u64::from_be_bytes(index), entry);
+            }
+            _ => {
+                return Err(Undecodable::new(
+                    "a row of a replica",
+                    "its key is malformed",
+                ));
             }
         }
+        Ok(())
     }
-    table
 }
 
-/// Builds the intents from a group's state rows.
-pub(crate) fn intents_of(pairs: &[(ColumnFamily, Bytes, Bytes)]) -> Intents {
-    let mut intents = Intents::default();
-    for (keyspace, key, value) in pairs {
-        if *keyspace == ColumnFamily::State
-            && key.first() == Some(&b'i')
-            && let Ok(intent) = Intent::decode(value.clone())
-        {
-            intents.load(key.slice(1..), intent);
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+    use raft::eraftpb::Entry;
+
+    use super::*;
+    use crate::meta::fixtures::single_node_cluster;
+    use crate::meta::records::Key;
+    use crate::partition::command::{intent_key, replica_key, request_key};
+    use crate::reactor::Reactor;
+    use crate::reactor::fixtures::config;
+    use crate::store::memory::MemoryStore;
+    use crate::store::{Batch, Store as _};
+    use crate::stored::fixtures::GARBAGE;
+    use crate::time::Now;
+
+    const GROUP: GroupId = GroupId(3);
+
+    fn state(group: GroupId) -> ReplicaState {
+        ReplicaState {
+            group: group.0,
+            replica: 1,
+            voters: vec![1],
+            start: "a".into(),
+            end: "z".into(),
+            applied_index: 5,
+            applied_term: 1,
+            ..Default::default()
         }
     }
-    intents
+
+    fn log(base: (u64, u64), entries: Vec<Entry>) -> RecoveredLog {
+        let hard_state = HardState {
+            term: 1,
+            commit: base.0 + entries.len() as u64,
+            ..Default::default()
+        };
+        RecoveredLog {
+            replica: ReplicaId(1),
+            hard_state,
+            base,
+            entries,
+        }
+    }
+
+    /// Starts a reactor whose engine holds a replica's state and the rows in `batch`.
+    fn start(state: &ReplicaState, mut batch: Batch, has_log: bool) -> Result<Reactor, Error> {
+        let (store, key) = (
+            MemoryStore::default(),
+            replica_key(state.group(), ReplicaId(1)),
+        );
+        batch.put(ColumnFamily::State, key, state.encode_to_vec());
+        store.write(&batch).unwrap();
+        let logs = Vec::from_iter(has_log.then(|| log((5, 1), Vec::new())));
+        Reactor::start(config(), &store, &logs, Now::default())
+    }
+
+    fn row(column_family: ColumnFamily, key: Bytes, value: Bytes) -> Batch {
+        let mut batch = Batch::default();
+        batch.put(column_family, key, value);
+        batch
+    }
+
+    fn is_undecodable<T>(result: Result<T, Error>) -> bool {
+        matches!(result, Err(Error::Undecodable(_)))
+    }
+
+    #[test]
+    fn undecodable_intent_or_dedup_row_fails_the_start() {
+        let child = ReplicaState {
+            split_index: 5,
+            ..state(GROUP)
+        };
+        for (state, has_log) in [(state(GROUP), true), (child, false)] {
+            let start = |key, value| start(&state, row(ColumnFamily::State, key, value), has_log);
+            for key in [intent_key(b"k"), request_key(GROUP, 4)] {
+                assert!(start(key.clone(), Bytes::new()).is_ok());
+                assert!(is_undecodable(start(key, GARBAGE)));
+            }
+            assert!(is_undecodable(start(
+                request_key(GROUP, 4).slice(..12),
+                Bytes::new()
+            )));
+        }
+    }
+
+    #[test]
+    fn unknown_kind_of_consumer_fails_the_start() {
+        let mut state = state(GROUP);
+        state.consumers.push(Default::default());
+        assert!(start(&state, Batch::default(), true).is_ok());
+        state.consumers[0].kind = 99;
+        assert!(is_undecodable(start(&state, Batch::default(), true)));
+    }
+
+    #[test]
+    fn undecodable_metadata_row_is_corrupt_unless_the_cluster_version_is_newer() {
+        for key in [
+            Key::table(1).encode(),
+            Bytes::from_static(b"b\0\0\0\0\0\0\0\0"),
+        ] {
+            let start_at = |version| {
+                let mut metadata = single_node_cluster();
+                metadata.cluster.cluster_version = version;
+                let mut batch = row(ColumnFamily::Meta, key.clone(), GARBAGE);
+                for row in metadata.rows() {
+                    batch.put(ColumnFamily::Meta, row.key, row.value.unwrap());
+                }
+                start(&state(GroupId::META), batch, true)
+            };
+            assert!(is_undecodable(start_at(NEWEST)));
+            let outputs = start_at(NEWEST + 1).unwrap().cx.outbox.outputs;
+            assert!((outputs.iter()).any(|it| matches!(it, Output::Fatal(Fatal::OldBuild(_)))));
+        }
+    }
+
+    #[test]
+    fn unreadable_bootstrap_entry_fails_the_start() {
+        let results = |data| {
+            let entry = Entry {
+                index: 1,
+                term: 1,
+                data,
+                ..Default::default()
+            };
+            let (store, logs) = (MemoryStore::default(), [log((0, 0), vec![entry])]);
+            [
+                RangeReservations::recovered(&store, &logs).map(drop),
+                Reactor::start(config(), &store, &logs, Now::default()).map(drop),
+            ]
+        };
+        assert!(results(GARBAGE).into_iter().all(is_undecodable));
+        let unknown = results(Command::default().encode_entry());
+        assert!(
+            unknown
+                .iter()
+                .all(|it| matches!(it, Err(Error::UnknownCommand)))
+        );
+    }
+
+    #[test]
+    fn malformed_key_of_a_catch_up_log_fails_the_start() {
+        let batch = row(ColumnFamily::State, "t1".into(), Bytes::new());
+        let result = start(&state(GROUP), batch, true);
+        assert!(matches!(
+            result,
+            Err(Error::Store(store::Error::Corrupt { .. }))
+        ));
+    }
 }

@@ -33,17 +33,18 @@ use crate::ids::ReplicaId;
 
 /// A column family: an independently ordered set of keys. All column families are flushed together,
 /// atomically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
 pub enum ColumnFamily {
     /// Items and local secondary index entries, keyed by `table | token | partition key | index |
     /// sort keys`.
-    Data,
+    Data = 0,
     /// Change records, keyed by `partition | seq`.
-    ChangeLog,
+    ChangeLog = 1,
     /// Replica state: applied index, epoch, members and request IDs.
-    State,
+    State = 2,
     /// Records of the metadata group.
-    Meta,
+    Meta = 3,
 }
 
 impl ColumnFamily {

@@ -33,6 +33,7 @@ use prost::Message;
 use crate::api::{Action, Attempt, Consistency, Entry, Expression, Get, Page, Write};
 use crate::partition::encode_record;
 use crate::partition::intents::AttemptStatus;
+use crate::stored::Undecodable;
 use crate::time::HlcTimestamp;
 
 pub const KEY: &str = "k";
@@ -99,25 +100,23 @@ impl Record {
     /// Parses an encoded item.
     ///
     /// # Errors
-    /// Returns a description of the problem if the item is not a valid record.
-    pub fn parse(encoded: &[u8]) -> Result<Record, String> {
-        let mut item = item::decode(encoded).map_err(|error| error.to_string())?;
+    /// Fails if the item is not a valid record.
+    pub fn parse(encoded: &[u8]) -> Result<Record, Undecodable> {
+        let mut item = item::decode(encoded).map_err(invalid)?;
         let mut bytes = |name: &str| match item.remove(name) {
             Some(AttributeValue::B(bytes)) => Ok(Some(bytes)),
             None => Ok(None),
-            Some(_) => Err(format!(
-                "attribute {name} of the transaction record has the wrong type"
-            )),
+            Some(_) => Err(invalid(format!("attribute {name} has the wrong type"))),
         };
-        let name = bytes(KEY)?.ok_or("the transaction record has no key")?;
-        let attempt = bytes(ATTEMPT)?.ok_or("the transaction record has no attempt")?;
+        let name = bytes(KEY)?.ok_or_else(|| invalid("it has no key"))?;
+        let attempt = bytes(ATTEMPT)?.ok_or_else(|| invalid("it has no attempt"))?;
         let digest = bytes(DIGEST)?.unwrap_or_default();
         let places = ItemLocations::decode(bytes(ITEMS)?.unwrap_or_default());
         let sizes = Sizes::decode(bytes(SIZES)?.unwrap_or_default());
         let committed = match item.get(STATE) {
             Some(AttributeValue::S(state)) if state == COMMITTED => true,
             Some(AttributeValue::S(state)) if state == ABORTED => false,
-            _ => return Err("the transaction record has an unknown state".to_owned()),
+            _ => return Err(invalid("its state is unknown")),
         };
         let commit_timestamp = match item.get(COMMIT_TIMESTAMP) {
             None => Some(0),
@@ -125,14 +124,14 @@ impl Record {
             Some(_) => None,
         };
         let commit_timestamp =
-            commit_timestamp.ok_or("the transaction record has an invalid commit timestamp")?;
+            commit_timestamp.ok_or_else(|| invalid("its commit timestamp is invalid"))?;
         Ok(Record {
             committed,
             attempt,
             commit_timestamp: HlcTimestamp(commit_timestamp),
             digest,
-            items: places.map_err(|error| error.to_string())?.places,
-            sizes: sizes.map_err(|error| error.to_string())?.sizes,
+            items: places.map_err(invalid)?.places,
+            sizes: sizes.map_err(invalid)?.sizes,
             key: key_item(&name),
             name,
         })
@@ -153,6 +152,20 @@ impl Record {
     /// Returns the record's row key in `table`.
     pub fn row(&self, table: u64) -> Bytes {
         row_of(table, &self.name)
+    }
+}
+
+fn invalid(why: impl Into<crate::stored::Source>) -> Undecodable {
+    Undecodable::new("a transaction record", why)
+}
+
+/// Returns the key attribute of an attempt's record. The attempt may come from a stored intent.
+fn key_of(attempt: &Attempt) -> Result<Item, Undecodable> {
+    const WHAT: &str = "the record key of a transaction";
+    let key = item::decode(&attempt.key).map_err(|why| Undecodable::new(WHAT, why))?;
+    match key.get(KEY) {
+        Some(AttributeValue::B(_)) => Ok(key),
+        _ => Err(Undecodable::new(WHAT, "it lacks the key attribute")),
     }
 }
 
@@ -234,11 +247,11 @@ pub fn get(attempt: &Attempt) -> Get {
     }
 }
 
-fn decide(attempt: &Attempt, decided: Item) -> Write {
-    let mut whole = item::decode(&attempt.key).unwrap_or_default();
+fn decide(attempt: &Attempt, decided: Item) -> Result<Write, Undecodable> {
+    let mut whole = key_of(attempt)?;
     whole.extend(decided);
     let free = "attribute_not_exists(k) OR (s = :aborted AND a < :me)";
-    Write {
+    Ok(Write {
         table: attempt.table,
         row: attempt.record.clone(),
         key: attempt.key.clone(),
@@ -250,11 +263,14 @@ fn decide(attempt: &Attempt, decided: Item) -> Write {
         skip_size_limit: true,
         action: Some(Action::Put(item::encode(&whole))),
         ..Default::default()
-    }
+    })
 }
 
 /// Returns the write that commits the attempt. If the record forbids that, the condition fails and
 /// returns the record.
+///
+/// # Errors
+/// Fails if the attempt's key cannot be decoded.
 pub fn commit(
     attempt: &Attempt,
     digest: &Bytes,
@@ -262,7 +278,7 @@ pub fn commit(
     sizes: &[u64],
     commit_timestamp: HlcTimestamp,
     now_ms: u64,
-) -> Write {
+) -> Result<Write, Undecodable> {
     let places = ItemLocations { places }.encode_to_vec();
     decide(
         attempt,
@@ -280,7 +296,10 @@ pub fn commit(
 
 /// Returns the write that aborts the attempt, unless the record has already decided it or is
 /// committed.
-pub fn abort(attempt: &Attempt, now_ms: u64) -> Write {
+///
+/// # Errors
+/// Fails if the attempt's key cannot be decoded.
+pub fn abort(attempt: &Attempt, now_ms: u64) -> Result<Write, Undecodable> {
     // The record must outlive the attempt, or the attempt could still commit. The local wall clock
     // may be hours behind.
     let now_ms = now_ms.max(HlcTimestamp(attempt.expires).wall_ms());
@@ -308,14 +327,17 @@ pub fn touch(attempt: &Attempt) -> Write {
 
 /// Returns the entry that closes a record once all of its intents are resolved. It applies only if
 /// the record still has `version`. The record expires [`TOKEN_TTL_S`] seconds after `committed`.
+///
+/// # Errors
+/// Fails if the attempt's key cannot be decoded.
 pub fn close_entry(
     attempt: &Attempt,
     digest: &Bytes,
     sizes: &[u64],
     version: u64,
     committed: HlcTimestamp,
-) -> Entry {
-    let mut whole = item::decode(&attempt.key).unwrap_or_default();
+) -> Result<Entry, Undecodable> {
+    let mut whole = key_of(attempt)?;
     whole.extend(as_item([
         (STATE, text(COMMITTED)),
         (ATTEMPT, bytes(&attempt.id)),
@@ -323,14 +345,14 @@ pub fn close_entry(
         (SIZES, packed(sizes)),
         (EXPIRES, number(expiry_s(committed))),
     ]));
-    Entry {
+    Ok(Entry {
         row: attempt.record.clone(),
         // The command that carries this entry has a later timestamp than `version`, and every
         // subsequent write has a later one still.
         record: encode_record(HlcTimestamp(version + 1), &item::encode(&whole)),
         purge: false,
         expected_version: version,
-    }
+    })
 }
 
 fn expiry_s(committed: HlcTimestamp) -> u64 {
@@ -446,6 +468,7 @@ mod tests {
             COMMITTED_AT,
             5000,
         )
+        .unwrap()
     }
 
     #[test]
@@ -461,7 +484,7 @@ mod tests {
                 let write = if commits {
                     commit_of(id)
                 } else {
-                    abort(&named(id), 1000)
+                    abort(&named(id), 1000).unwrap()
                 };
                 apply(&mut record, &write);
                 for id in 0..3 {
@@ -491,10 +514,10 @@ mod tests {
     #[test]
     fn abort_blocks_only_earlier_attempts() {
         let mut record = None;
-        assert!(apply(&mut record, &abort(&named(2), 1000)));
+        assert!(apply(&mut record, &abort(&named(2), 1000).unwrap()));
         assert!(!apply(&mut record, &commit_of(1)) && !apply(&mut record, &commit_of(2)));
         assert!(apply(&mut record, &commit_of(3)));
-        assert!(!apply(&mut record, &abort(&named(4), 1000)));
+        assert!(!apply(&mut record, &abort(&named(4), 1000).unwrap()));
         assert_eq!(status(&record, 3), AttemptStatus::Committed(COMMITTED_AT));
     }
 
@@ -506,7 +529,7 @@ mod tests {
         };
         for (now_ms, from_s) in [(5_000, 9_000), (10_000_000, 10_000)] {
             let mut record = None;
-            assert!(apply(&mut record, &abort(&attempt, now_ms)));
+            assert!(apply(&mut record, &abort(&attempt, now_ms).unwrap()));
             let expires = item::get(record.as_ref().unwrap(), EXPIRES).unwrap();
             assert_eq!(expires, Some(number(from_s + ABORTED_TTL_S)));
         }
@@ -544,12 +567,13 @@ mod tests {
             &[9000],
             9,
             HlcTimestamp::from_wall(5000),
-        );
+        )
+        .unwrap();
         let stored = kv_model::encoding::record::Record::parse(&entry.record).unwrap();
         assert_eq!((entry.expected_version, stored.clock), (9, 10));
         assert_eq!(
-            Record::parse(stored.payload),
-            Record::parse(&record.unwrap())
+            Record::parse(stored.payload).unwrap(),
+            Record::parse(&record.unwrap()).unwrap()
         );
         assert_eq!(item::get(stored.payload, EXPIRES).unwrap(), expires);
     }
@@ -572,7 +596,8 @@ mod tests {
             &[],
             COMMITTED_AT,
             5000,
-        );
+        )
+        .unwrap();
         assert!(apply(&mut record, &write));
         assert!(record.as_ref().unwrap().len() > ITEM_SIZE_MAX);
         assert!(apply(&mut record, &touch(&named(4))));
@@ -584,6 +609,16 @@ mod tests {
     fn rejects_invalid_records() {
         for bad in [&b""[..], b"\xff", &encode([("k", text("x"))])] {
             assert!(Record::parse(bad).is_err());
+        }
+    }
+
+    #[test]
+    fn no_record_is_written_without_its_key() {
+        for key in [crate::stored::fixtures::GARBAGE, encode([])] {
+            let (attempt, digest) = (Attempt { key, ..named(1) }, Bytes::new());
+            assert!(abort(&attempt, 0).is_err());
+            assert!(commit(&attempt, &digest, Vec::new(), &[], COMMITTED_AT, 0).is_err());
+            assert!(close_entry(&attempt, &digest, &[], 1, COMMITTED_AT).is_err());
         }
     }
 }

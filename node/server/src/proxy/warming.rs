@@ -233,14 +233,16 @@ impl Proxy {
             let ProxyReplyKind::Page(response) = reply else {
                 return Err(unexpected_reply());
             };
-            let reads = response.items.iter().filter_map(|encoded| {
+            let reads = response.items.iter().map(|encoded| {
                 let key = table
                     .schema
                     .extract_key(&item::decode(encoded).ok()?)
                     .ok()?;
                 Some(item_read(table, key.row(table.id.0).into()))
             });
-            let reads: Vec<Read> = reads.collect();
+            let Some(reads) = reads.collect::<Option<Vec<Read>>>() else {
+                return Err(Error::Unavailable("a stored item cannot be decoded".into()));
+            };
             left = left.saturating_sub(reads.len() as u32);
             let has_room = self.load(&caller, &reads).await?;
             match response.last.filter(|_| has_room) {

@@ -104,7 +104,12 @@ pub(super) fn start_failure(dir: &Path, error: runtime::StartError) -> Failure {
         runtime::StartError::Log(error) => error.into(),
         // A read error may be temporary, so it does not count as corruption.
         runtime::StartError::Recover(RecoverError::Store(error)) => error.into(),
-        runtime::StartError::Recover(_) => Failure::new(ExitStatus::Corrupt, describe(&error)),
+        runtime::StartError::Recover(RecoverError::Undecodable(_) | RecoverError::Entry(_)) => {
+            Failure::new(ExitStatus::Corrupt, describe(&error))
+        }
+        runtime::StartError::Recover(RecoverError::UnknownCommand) => {
+            Failure::new(ExitStatus::WrongIdentity, describe(&error))
+        }
         runtime::StartError::Thread(_) => Failure::new(ExitStatus::System, describe(&error)),
     };
     retire(dir, &failure);

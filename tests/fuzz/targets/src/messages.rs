@@ -107,7 +107,7 @@ pub fn metadata(bytes: &[u8]) {
     let mut state = MetaState::default();
     for row in events.rows {
         let record = Key::decode(&row.key).zip(row.value.clone());
-        if let Some(Ok(Some(record))) = record.map(|(key, value)| Record::decode(key, value)) {
+        if let Some(Ok(record)) = record.map(|(key, value)| Record::decode(key, value)) {
             record.encode();
         }
         let _ = state.put_row(&row.key, row.value);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::api::{ChangeLogState, Error, Operation, Response, Rows, RowsResponse};
 use crate::changefeed::changes::GC_PAUSE_US;
-use crate::changefeed::consumer::{Job, Plan};
+use crate::changefeed::consumer::{Job, Plan, PlanError};
 use crate::changefeed::tasks::{Progress, RequestOutcome, TaskId, Tasks};
 use crate::context::Context;
 use crate::partition::Partition;
@@ -25,8 +25,8 @@ impl Job for AwaitParent {
         _: TaskId,
         _: &Partition,
         _: RowsResponse,
-    ) -> Option<Plan> {
-        None
+    ) -> Result<Plan, PlanError> {
+        Err(PlanError::NotReady)
     }
 
     fn on_response(

@@ -6,7 +6,7 @@ use super::entries::{entries_of_items, group_entries};
 use crate::admission::background::Work;
 use crate::api::{Error, RequestClass, Response, Rows, RowsResponse};
 use crate::changefeed::changes::{rows_from, successor};
-use crate::changefeed::consumer::{Job, Plan};
+use crate::changefeed::consumer::{Job, Plan, PlanError};
 use crate::changefeed::tasks::{JobKind, Progress, RequestOutcome, TaskId, Tasks};
 use crate::context::Context;
 use crate::meta::wire::BackfillReport;
@@ -38,15 +38,20 @@ impl Job for Backfill {
         id: TaskId,
         partition: &Partition,
         read: RowsResponse,
-    ) -> Option<Plan> {
-        let definition = partition.definition()?;
-        let entries = entries_of_items(definition, definition.index(id.consumer)?, &read.rows)?;
+    ) -> Result<Plan, PlanError> {
+        let definition = partition.definition().ok_or(PlanError::NotReady)?;
+        let entries = entries_of_items(
+            definition,
+            definition.index(id.consumer).ok_or(PlanError::NotReady)?,
+            &read.rows,
+        )?;
         let at = match &read.last {
             Some(last) if !active(Mutant::BackfillsOnePage) => successor(last),
             _ => partition.state.end.clone(),
         };
-        Some(Plan {
-            operations: group_entries(cx, id.consumer, entries, false)?,
+        Ok(Plan {
+            operations: group_entries(cx, id.consumer, entries, false)
+                .ok_or(PlanError::NotReady)?,
             next: Progress {
                 at,
                 ..Default::default()

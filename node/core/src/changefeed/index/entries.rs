@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kv_model::encoding::key::{ITEM_INDEX, RowKey};
-use kv_model::encoding::record::Record;
+use kv_model::encoding::key::ITEM_INDEX;
 use kv_model::index::IndexSchema;
 
 use crate::api::{Entries, Entry, Operation, Row};
@@ -12,6 +11,7 @@ use crate::context::Context;
 use crate::ids::GroupId;
 use crate::partition::command::ChangeRecord;
 use crate::partition::{TableDefinition, encode_record, encode_tombstone};
+use crate::stored::{self, Undecodable};
 use crate::time::HlcTimestamp;
 
 /// The maximum number of index entries in one request.
@@ -29,22 +29,24 @@ pub fn entries_to(keyspace: u64, entries: Vec<Entry>) -> Operation {
 }
 
 /// The item in a record. Returns `None` if the record is missing, a tombstone or an intent.
-fn item_in(record: Option<&Bytes>) -> Option<Bytes> {
-    let record = record?;
-    let parsed = Record::parse(record).ok()?;
-    (!parsed.tombstone && !parsed.intent).then(|| record.slice_ref(parsed.payload))
+fn item_in(record: Option<&Bytes>) -> Result<Option<Bytes>, Undecodable> {
+    let Some(record) = record else {
+        return Ok(None);
+    };
+    let parsed = stored::record(record)?;
+    Ok((!parsed.tombstone && !parsed.intent).then(|| record.slice_ref(parsed.payload)))
 }
 
 pub fn entries_of_changes(
     definition: &TableDefinition,
     index: &IndexSchema,
     changes: &[ChangeRecord],
-) -> Option<ByRow> {
+) -> Result<ByRow, Undecodable> {
     let mut rows = ByRow::new();
     for change in changes {
-        let (old, new) = (item_in(change.old.as_ref()), item_in(change.new.as_ref()));
+        let (old, new) = (item_in(change.old.as_ref())?, item_in(change.new.as_ref())?);
         let entries = definition.entries(index, &change.row, old.as_ref(), new.as_ref());
-        let (before, after) = entries.ok()?;
+        let (before, after) = entries.map_err(Undecodable::item)?;
         if before == after {
             continue;
         }
@@ -57,29 +59,30 @@ pub fn entries_of_changes(
             rows.insert(after.row.into(), (change.version(), Some(after.item)));
         }
     }
-    Some(rows)
+    Ok(rows)
 }
 
 pub fn entries_of_items(
     definition: &TableDefinition,
     index: &IndexSchema,
     items: &[Row],
-) -> Option<ByRow> {
+) -> Result<ByRow, Undecodable> {
     let mut rows = ByRow::new();
     for Row { key, value } in items {
-        let base = RowKey::parse(key).ok()?;
-        let version = Record::parse(value).ok()?.clock;
+        let base = stored::row_key(key)?;
+        let version = stored::record(value)?.clock;
         if base.index != ITEM_INDEX {
             continue;
         }
-        let Some(item) = item_in(Some(value)) else {
+        let Some(item) = item_in(Some(value))? else {
             continue;
         };
-        if let Some(entry) = index.entry(&definition.schema, &base, &item).ok()? {
+        let entry = index.entry(&definition.schema, &base, &item);
+        if let Some(entry) = entry.map_err(Undecodable::item)? {
             rows.insert(entry.row.into(), (version, Some(entry.item)));
         }
     }
-    Some(rows)
+    Ok(rows)
 }
 
 /// Groups index entries into requests by index partition. Returns `None` if one of the

@@ -5,7 +5,7 @@ use kv_model::encoding::record::Record;
 use super::entries::{entries_of_changes, group_entries};
 use crate::api::{Error, Operation, Response, RowsResponse};
 use crate::changefeed::changes::changes_until;
-use crate::changefeed::consumer::{Job, Plan};
+use crate::changefeed::consumer::{Job, Plan, PlanError};
 use crate::changefeed::tasks::{JobKind, RequestOutcome, Task, TaskId, Tasks};
 use crate::context::Context;
 use crate::ids::GroupId;
@@ -27,13 +27,18 @@ impl Job for Propagate {
         id: TaskId,
         partition: &Partition,
         read: RowsResponse,
-    ) -> Option<Plan> {
-        let definition = partition.definition()?;
-        let index = definition.index(id.consumer)?;
-        let (changes, next) = changes_until(&read, u64::MAX, tasks.get(&id)?.ahead());
+    ) -> Result<Plan, PlanError> {
+        let definition = partition.definition().ok_or(PlanError::NotReady)?;
+        let index = definition.index(id.consumer).ok_or(PlanError::NotReady)?;
+        let (changes, next) = changes_until(
+            &read,
+            u64::MAX,
+            tasks.get(&id).ok_or(PlanError::NotReady)?.ahead(),
+        )?;
         let entries = entries_of_changes(definition, index, &changes)?;
-        let operations = group_entries(cx, id.consumer, entries, false)?;
-        Some(Plan { operations, next })
+        let operations =
+            group_entries(cx, id.consumer, entries, false).ok_or(PlanError::NotReady)?;
+        Ok(Plan { operations, next })
     }
 
     fn on_planned(&self, task: &mut Task, plan: &Plan) {

@@ -15,21 +15,19 @@
 //! current term. If another pass over them produced a tombstone and this one did not, an entry of
 //! this pass replaces it, because a later change in the same batch restored the row.
 
-use prost::Message as _;
-
 use super::await_parent::query_parent;
 use super::entries::{entries_of_changes, group_entries};
 use crate::api::change_log::position_of;
-use crate::api::{Error, Response, Row, RowsResponse};
+use crate::api::{Error, Response, RowsResponse};
 use crate::changefeed::changes::{GC_PAUSE_US, changes_until};
-use crate::changefeed::consumer::{ChangeLogConsumer, Job, LedPartition, Plan, Step};
+use crate::changefeed::consumer::{ChangeLogConsumer, Job, LedPartition, Plan, PlanError, Step};
 use crate::changefeed::tasks::{JobKind, Progress, RequestOutcome, TaskId, Tasks};
 use crate::context::Context;
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
-use crate::partition::command::ChangeRecord;
 use crate::partition::consumers::{Consumer, ConsumerKind, TOMBSTONE_GC_ID};
+use crate::stored;
 
 /// Ticks between trims of a change log. Trims are infrequent, because reads of the log must skip
 /// the deletion markers that each one leaves.
@@ -96,9 +94,9 @@ impl Job for PurgeTombstones {
         id: TaskId,
         partition: &Partition,
         read: RowsResponse,
-    ) -> Option<Plan> {
-        let definition = partition.definition()?;
-        let task = tasks.get(&id)?;
+    ) -> Result<Plan, PlanError> {
+        let definition = partition.definition().ok_or(PlanError::NotReady)?;
+        let task = tasks.get(&id).ok_or(PlanError::NotReady)?;
         let safe_point = if active(Mutant::PurgesTombstonesEarly) {
             u64::MAX
         } else {
@@ -106,24 +104,29 @@ impl Job for PurgeTombstones {
         };
         let consumers = partition.state.consumers.iter();
         let indexes = consumers.filter(|c| c.kind() == ConsumerKind::Index);
-        let slowest = indexes.map(|index| &index.checkpoint).min()?;
-        let is_fresh = |row: &Row| {
-            ChangeRecord::decode(row.value.clone())
-                .is_ok_and(|change| change.logged_bytes > safe_point)
-        };
-        let within = |row: &Row| position_of(&row.key) <= *slowest && !is_fresh(row);
-        let rows = read.rows.into_iter().take_while(within).collect();
+        let slowest = indexes
+            .map(|index| &index.checkpoint)
+            .min()
+            .ok_or(PlanError::NotReady)?;
+        let mut rows = Vec::new();
+        for row in read.rows {
+            if position_of(&row.key) > *slowest || stored::change(&row)?.logged_bytes > safe_point {
+                break;
+            }
+            rows.push(row);
+        }
         let read = RowsResponse { rows, ..read };
-        let (changes, next) = changes_until(&read, u64::MAX, task.ahead());
+        let (changes, next) = changes_until(&read, u64::MAX, task.ahead())?;
         let mut operations = Vec::new();
         for index in &definition.global {
             let kv_model::index::Place::Global(keyspace) = index.place else {
                 continue;
             };
             let entries = entries_of_changes(definition, index, &changes)?;
-            operations.extend(group_entries(cx, keyspace, entries, true)?);
+            operations
+                .extend(group_entries(cx, keyspace, entries, true).ok_or(PlanError::NotReady)?);
         }
-        Some(Plan {
+        Ok(Plan {
             operations,
             next: next.with_idle_pause(GC_PAUSE_US),
         })

@@ -26,6 +26,14 @@ pub(super) fn has_only_normal_entries(message: &Message) -> bool {
     entries.all(|entry| entry.get_entry_type() == EntryType::EntryNormal)
 }
 
+/// Whether a message is an append whose entries do not follow its index one by one. raft-rs does
+/// not check that, and the log asserts it.
+pub(super) fn has_gap(message: &Message) -> bool {
+    let mut entries = message.entries.iter().zip(1..);
+    message.get_msg_type() == MessageType::MsgAppend
+        && entries.any(|(entry, offset)| message.index.checked_add(offset) != Some(entry.index))
+}
+
 /// Merges consecutive appends to the same peer, so that the proposals of one step are sent as one
 /// message.
 pub(super) fn merge_appends(messages: Vec<Message>) -> Vec<Message> {
@@ -57,4 +65,26 @@ pub(super) fn continues(first: &Message, next: &Message) -> bool {
         && next.index == first.index + first.entries.len() as u64
         && next.log_term == last_term
         && !next.entries.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_gaps_in_appends() {
+        let has_gap_after_4 = |indexes: &[u64]| {
+            let mut append = Message {
+                index: 4,
+                ..Default::default()
+            };
+            append.set_msg_type(MessageType::MsgAppend);
+            for &index in indexes {
+                append.entries.push_default().index = index;
+            }
+            has_gap(&append)
+        };
+        assert!(!has_gap_after_4(&[]) && !has_gap_after_4(&[5, 6]));
+        assert!(has_gap_after_4(&[6]) && has_gap_after_4(&[5, 7]) && has_gap_after_4(&[5, 5]));
+    }
 }

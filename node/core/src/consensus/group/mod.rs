@@ -17,7 +17,7 @@ use raft::eraftpb::{ConfChangeV2, ConfState, Entry, HardState, Message, MessageT
 use raft::{Progress, RawNode, StateRole};
 
 use self::follower_leases::{GrantedLeases, HeldLease};
-use self::messages::{has_only_normal_entries, merge_appends};
+use self::messages::{has_gap, has_only_normal_entries, merge_appends};
 pub use self::messages::{is_leader_transfer, is_vote};
 pub use self::quiesce::Tick;
 use super::lease::Lease;
@@ -534,6 +534,7 @@ impl RaftGroup {
             || kind == MessageType::MsgPropose
                 && !(self.is_leader() && has_only_normal_entries(&message))
             || kind == MessageType::MsgTimeoutNow && self.must_delay_campaign()
+            || has_gap(&message)
             || self.is_stale_rejection(&message)
         {
             return;
@@ -781,9 +782,10 @@ impl RaftGroup {
             .front()
             .is_some_and(|u| u.append <= append && !(self.installing && self.unsynced.len() == 1))
         {
-            let Some(done) = self.unsynced.pop_front() else {
-                break;
-            };
+            let done = self
+                .unsynced
+                .pop_front()
+                .expect("the loop has just seen it");
             let before = self.term_and_role();
             self.raw.on_persist_ready(done.ready);
             let applied = self.raw.store().applied().0;

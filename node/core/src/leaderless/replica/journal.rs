@@ -24,6 +24,7 @@ use crate::context::io::Output;
 use crate::ids::ReplicaId;
 use crate::meta::records::GroupRecord;
 use crate::store::{Batch, ColumnFamily, JOURNAL_BIT, KeyRange, LogWrite, Op};
+use crate::stored::{self, Undecodable};
 use crate::time::{Hlc, HlcTimestamp, Now};
 use crate::wire::quorum::ReplicaResponse;
 
@@ -31,22 +32,41 @@ use crate::wire::quorum::ReplicaResponse;
 const TERM: u64 = 1;
 /// The first byte of the journals' keys in [`ColumnFamily::State`].
 pub(super) const STATE_PREFIX: u8 = b'l';
-/// The kinds of those keys, which follow the root partition's ID.
-pub(super) const JOURNAL_KEY: u8 = 0;
-pub(super) const REPLICA_KEY: u8 = 1;
-pub(super) const LEAF_KEY: u8 = 2;
 
-pub(super) fn state_key(root: u64, kind: u8, suffix: &[u8]) -> Bytes {
-    let parts: [&[u8]; 4] = [&[STATE_PREFIX], &root.to_be_bytes(), &[kind], suffix];
+/// The kinds of those keys, which follow the root partition's ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum KeyKind {
+    Journal = 0,
+    Replica = 1,
+    Leaf = 2,
+}
+
+pub(super) fn state_key(root: u64, kind: KeyKind, suffix: &[u8]) -> Bytes {
+    let parts: [&[u8]; 4] = [&[STATE_PREFIX], &root.to_be_bytes(), &[kind as u8], suffix];
     parts.concat().into()
+}
+
+/// The inverse of [`state_key`].
+pub(super) fn parse_state_key(key: &[u8]) -> Result<(u64, KeyKind, &[u8]), Undecodable> {
+    let parse = || {
+        let (root, rest) = key.strip_prefix(&[STATE_PREFIX])?.split_first_chunk()?;
+        let (kind, suffix) = rest.split_first()?;
+        let mut kinds = [KeyKind::Journal, KeyKind::Replica, KeyKind::Leaf].into_iter();
+        Some((
+            u64::from_be_bytes(*root),
+            kinds.find(|it| *it as u8 == *kind)?,
+            suffix,
+        ))
+    };
+    parse().ok_or_else(|| Undecodable::new("a row of a journal", "its key is malformed"))
 }
 
 /// The range of all keys that a journal has in [`ColumnFamily::State`].
 pub(super) fn state_range(root: u64) -> KeyRange {
     KeyRange {
         column_family: ColumnFamily::State,
-        start: state_key(root, 0, &[]),
-        end: state_key(root + 1, 0, &[]),
+        start: state_key(root, KeyKind::Journal, &[]),
+        end: state_key(root + 1, KeyKind::Journal, &[]),
     }
 }
 
@@ -78,6 +98,12 @@ pub struct JournalState {
 pub struct JournalEntry {
     #[prost(message, repeated, tag = "1")]
     pub writes: Vec<JournalWrite>,
+}
+
+impl JournalEntry {
+    pub(super) fn of(entry: &Entry) -> Result<JournalEntry, Undecodable> {
+        stored::message("an entry of a journal", entry.data.clone())
+    }
 }
 
 /// A put if `value` is set, the deletion of `[key, end)` if `end` is set, and otherwise a delete.
@@ -225,7 +251,7 @@ impl Journal {
         self.is_dirty = false;
         self.state.index += 1;
         if !self.is_closed {
-            let key = state_key(self.root, JOURNAL_KEY, &[]);
+            let key = state_key(self.root, KeyKind::Journal, &[]);
             let state = self.state.encode_to_vec();
             changes.batch.put(ColumnFamily::State, key, state);
         }

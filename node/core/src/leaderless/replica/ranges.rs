@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::Replicas;
-use super::journal::{Journal, JournalState, LEAF_KEY, REPLICA_KEY, state_key, state_range};
+use super::journal::{Journal, JournalState, KeyKind, state_key, state_range};
 use super::rows::{data_range, hint_key};
 use super::tree::Tree;
 use crate::context::Context;
@@ -137,14 +137,14 @@ impl Journal {
     }
 
     pub(super) fn save(&mut self, state: &LocalReplicaState) {
-        let key = state_key(self.root, REPLICA_KEY, &state.start);
+        let key = state_key(self.root, KeyKind::Replica, &state.start);
         let batch = &mut self.open.batch;
         batch.put(ColumnFamily::State, key, state.encode_to_vec());
     }
 
     fn delete(&mut self, state: &LocalReplicaState) {
         let (root, table) = (self.root, self.state.table);
-        let leaf = |row| state_key(root, LEAF_KEY, &leaf_of(table, row).to_be_bytes());
+        let leaf = |row| state_key(root, KeyKind::Leaf, &leaf_of(table, row).to_be_bytes());
         let mut leaves = KeyRange {
             column_family: ColumnFamily::State,
             start: leaf(&state.start),
@@ -157,7 +157,7 @@ impl Journal {
         let batch = &mut self.open.batch;
         batch.delete_range(data_range(state.start.clone(), state.end.clone()));
         batch.delete_range(leaves);
-        let key = state_key(root, REPLICA_KEY, &state.start);
+        let key = state_key(root, KeyKind::Replica, &state.start);
         batch.delete(ColumnFamily::State, key);
         self.clean_from = self.state.index + 1;
     }

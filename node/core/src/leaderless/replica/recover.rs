@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use prost::Message as _;
 
 use super::Replicas;
 use super::journal::{
-    JOURNAL_KEY, Journal, JournalEntry, JournalState, LEAF_KEY, REPLICA_KEY, STATE_PREFIX,
-    state_key,
+    Journal, JournalEntry, JournalState, KeyKind, STATE_PREFIX, parse_state_key, state_key,
 };
 use super::ranges::{LocalReplica, LocalReplicaState};
 use super::tree::{Tree, TreeLeaf};
@@ -18,6 +16,7 @@ use crate::ids::GroupId;
 use crate::meta::leaderless::leaf_of;
 use crate::replica::recover::Error;
 use crate::store::{Batch, ColumnFamily, KeyRange, Op, Reader, RecoveredLog, root_of_log};
+use crate::stored::{self, Undecodable};
 
 /// The rows that one journal has in [`ColumnFamily::State`].
 type StateRows = BTreeMap<Bytes, Bytes>;
@@ -73,20 +72,25 @@ fn read_state(cx: &Context, store: &dyn Reader) -> Result<BTreeMap<u64, StateRow
         end: Bytes::from_static(&[STATE_PREFIX + 1]),
     };
     let mut all: BTreeMap<u64, StateRows> = BTreeMap::new();
+    let mut bad = None;
     store.scan(&range, false, &mut |key, value| {
-        let root = key[1..].first_chunk().map(|id| u64::from_be_bytes(*id));
-        if let Some(root) = root.filter(|root| cx.owns(GroupId(*root))) {
-            let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-            all.entry(root).or_default().insert(key, value);
+        match parse_state_key(key) {
+            Ok((root, ..)) if cx.owns(GroupId(root)) => {
+                let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+                all.entry(root).or_default().insert(key, value);
+            }
+            Ok(_) => {}
+            Err(error) => bad = Some(error),
         }
-        true
+        bad.is_none()
     })?;
-    Ok(all)
+    bad.map_or(Ok(all), |error| Err(error.into()))
 }
 
 fn journal_state(root: u64, rows: &StateRows) -> Result<Option<JournalState>, Error> {
-    let row = rows.get(&state_key(root, JOURNAL_KEY, &[]));
-    Ok(row.cloned().map(JournalState::decode).transpose()?)
+    let row = rows.get(&state_key(root, KeyKind::Journal, &[]));
+    let state = row.map(|row| stored::message("a journal's state", &row[..]));
+    Ok(state.transpose()?)
 }
 
 /// Decodes a log's entries, and applies their changes of the journal's state to `rows`.
@@ -94,7 +98,7 @@ fn replay(log: &RecoveredLog, rows: &mut StateRows) -> Result<Vec<Batch>, Error>
     let mut batches = Vec::with_capacity(log.entries.len());
     for entry in &log.entries {
         let mut batch = Batch::default();
-        for write in JournalEntry::decode(entry.data.clone())?.writes {
+        for write in JournalEntry::of(entry)?.writes {
             let is_state = write.is_state;
             write.add_to(&mut batch);
             match batch.ops.last().filter(|_| is_state) {
@@ -116,17 +120,75 @@ fn replicas_of(
     table: u64,
     rows: &StateRows,
 ) -> Result<BTreeMap<Bytes, LocalReplica>, Error> {
-    let of_kind = |kind| rows.range(state_key(root, kind, &[])..state_key(root, kind + 1, &[]));
+    let of_kind = |kind| {
+        let prefix = state_key(root, kind, &[]);
+        rows.iter().filter(move |(key, _)| key.starts_with(&prefix))
+    };
     let mut tree = Tree::default();
-    for (key, value) in of_kind(LEAF_KEY) {
-        let number = key.last_chunk().map_or(0, |end| u32::from_be_bytes(*end));
-        tree.replace(number, TreeLeaf::default(), TreeLeaf::decode(&value[..])?);
+    for (key, value) in of_kind(KeyKind::Leaf) {
+        const WHAT: &str = "a leaf of a hash tree";
+        let number = parse_state_key(key)?.2.try_into();
+        let number = u32::from_be_bytes(number.map_err(|why| Undecodable::new(WHAT, why))?);
+        tree.replace(
+            number,
+            TreeLeaf::default(),
+            stored::message(WHAT, &value[..])?,
+        );
     }
     let mut replicas = BTreeMap::new();
-    for (_, value) in of_kind(REPLICA_KEY).rev() {
-        let state = LocalReplicaState::decode(&value[..])?;
+    for (_, value) in of_kind(KeyKind::Replica).rev() {
+        let state: LocalReplicaState = stored::message("a leaderless replica's state", &value[..])?;
         let tree = tree.split_off(leaf_of(table, &state.start));
         replicas.insert(state.start.clone(), LocalReplica { state, tree });
     }
     Ok(replicas)
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::eraftpb::Entry;
+
+    use super::*;
+    use crate::ids::ReplicaId;
+    use crate::reactor::fixtures::config;
+    use crate::store::memory::MemoryStore;
+    use crate::store::{JOURNAL_BIT, Store as _};
+    use crate::stored::fixtures::GARBAGE;
+    use crate::time::Now;
+
+    /// Recovers journal 7 from one row of its state and the data of its entries.
+    fn recover(key: Bytes, value: Bytes, entry: Option<Bytes>) -> Result<(), Error> {
+        let (store, mut batch) = (MemoryStore::default(), Batch::default());
+        batch.put(ColumnFamily::State, key, value);
+        store.write(&batch).unwrap();
+        let entry = entry.map(|data| Entry {
+            index: 1,
+            data,
+            ..Default::default()
+        });
+        let log = RecoveredLog {
+            replica: ReplicaId(JOURNAL_BIT | 7),
+            hard_state: Default::default(),
+            base: (0, 0),
+            entries: Vec::from_iter(entry),
+        };
+        let mut cx = Context::new(config(), Now::default());
+        Replicas::default().recover(&mut cx, &store, &[log])
+    }
+
+    #[test]
+    fn undecodable_journal_fails_the_start() {
+        let fails = |result| matches!(result, Err(Error::Undecodable(_)));
+        let journal = state_key(7, KeyKind::Journal, &[]);
+        let leaf = state_key(7, KeyKind::Leaf, &[0; 4]);
+        for key in [&journal, &state_key(7, KeyKind::Replica, b"a"), &leaf] {
+            assert!(recover(key.clone(), Bytes::new(), None).is_ok());
+            assert!(fails(recover(key.clone(), GARBAGE, None)));
+        }
+        let unknown_kind = [&journal[..9], &[9]].concat().into();
+        for key in [journal.slice(..5), leaf.slice(..12), unknown_kind] {
+            assert!(fails(recover(key, Bytes::new(), None)));
+        }
+        assert!(fails(recover(journal, Bytes::new(), Some(GARBAGE))));
+    }
 }

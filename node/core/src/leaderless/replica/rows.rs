@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::journal::{Journal, LEAF_KEY, state_key};
+use super::journal::{Journal, KeyKind, state_key};
 use super::tree::TreeLeaf;
 use crate::api::{Row, TtlFilter};
 use crate::changefeed::ttl::EXPIRE_AGE_S;
@@ -21,6 +21,7 @@ use crate::meta::records::{GroupRecord, TtlSettings};
 use crate::mutants::{Mutant, active};
 use crate::read::is_expired;
 use crate::store::{ColumnFamily, KeyRange};
+use crate::stored::Undecodable;
 use crate::time::HlcTimestamp;
 use crate::wire::quorum::{IssueDot, ReplicaRejection, ReplicaResponse, Watermarks};
 
@@ -98,13 +99,17 @@ impl SweepRules {
         }
     }
 
-    pub fn applies_to(&self, set: &SiblingSet) -> bool {
-        self.can_purge(set) || set.siblings.iter().any(|it| self.has_expired(it))
+    pub fn applies_to(&self, set: &SiblingSet) -> Result<bool, Undecodable> {
+        let mut applies = self.can_purge(set);
+        for sibling in &set.siblings {
+            applies |= self.has_expired(sibling)?;
+        }
+        Ok(applies)
     }
 
-    fn has_expired(&self, sibling: &Sibling) -> bool {
+    fn has_expired(&self, sibling: &Sibling) -> Result<bool, Undecodable> {
         let both = sibling.item.as_ref().zip(self.ttl.as_ref());
-        both.is_some_and(|(item, ttl)| is_expired(item, ttl))
+        both.map_or(Ok(false), |(item, ttl)| is_expired(item, ttl))
     }
 
     fn can_purge(&self, set: &SiblingSet) -> bool {
@@ -257,7 +262,9 @@ impl Journal {
             return Some(None);
         }
         let mut set = with_horizon(Some(old.clone()), horizon);
-        for expired in old.siblings.iter().filter(|it| rules.has_expired(it)) {
+        // The scan has checked the siblings that it read, and the next one checks the others.
+        let has_expired = |it: &&Sibling| matches!(rules.has_expired(it), Ok(true));
+        for expired in old.siblings.iter().filter(has_expired) {
             let tombstone = Sibling {
                 dot: self.next_dot(cx, group, Some(&set)),
                 item: None,
@@ -282,7 +289,7 @@ impl Journal {
         };
         let number = leaf_of(group.table, row);
         let (old, summary) = (TreeLeaf::of(row, old), TreeLeaf::of(row, new.as_ref()));
-        let key = state_key(self.root, LEAF_KEY, &number.to_be_bytes());
+        let key = state_key(self.root, KeyKind::Leaf, &number.to_be_bytes());
         let batch = &mut self.open.batch;
         match replica.tree.replace(number, old, summary) {
             Some(leaf) => batch.put(ColumnFamily::State, key, leaf.encode_to_vec()),

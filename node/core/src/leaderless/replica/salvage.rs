@@ -3,19 +3,19 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use prost::Message as _;
 
-use super::journal::{JournalEntry, REPLICA_KEY, STATE_PREFIX};
+use super::journal::{JournalEntry, KeyKind, STATE_PREFIX, parse_state_key};
 use super::ranges::LocalReplicaState;
 use crate::replica::recover::{Error, rows};
 use crate::store::{Batch, ColumnFamily, KeyRange, Reader, RecoveredLog, root_of_log};
+use crate::stored;
 
 /// Returns the writes of all journals, in order.
 pub(crate) fn journaled_writes(logs: &[RecoveredLog]) -> Result<Batch, Error> {
     let mut batch = Batch::default();
     let journals = logs.iter().filter(|it| root_of_log(it.replica).is_some());
     for entry in journals.flat_map(|log| &log.entries) {
-        for write in JournalEntry::decode(entry.data.clone())?.writes {
+        for write in JournalEntry::of(entry)?.writes {
             write.add_to(&mut batch);
         }
     }
@@ -34,8 +34,8 @@ pub(crate) fn stored_ranges(
     };
     let mut ranges = Vec::new();
     for (_, key, value) in rows(engine, &[states])? {
-        if let Some((root, [REPLICA_KEY, ..])) = key[1..].split_first_chunk() {
-            let (state, root) = (LocalReplicaState::decode(value)?, u64::from_be_bytes(*root));
+        if let (root, KeyKind::Replica, _) = parse_state_key(&key)? {
+            let state: LocalReplicaState = stored::message("a leaderless replica's state", value)?;
             let has_journal = logs.iter().any(|it| root_of_log(it.replica) == Some(root));
             ranges.push((state.start..state.end, has_journal));
         }

@@ -18,12 +18,13 @@ use super::{Replicas, Requester, respond};
 use crate::admission::{Charge, MemoryKind, Throttle};
 use crate::api::{Get, Operation, Response, Row, Rows, RowsResponse};
 use crate::context::Context;
-use crate::context::io::{Fatal, Lane, Output};
+use crate::context::io::{Lane, Output};
 use crate::ids::{GroupId, NodeId};
 use crate::leaderless::siblings::{CausalContext, SiblingSet};
 use crate::meta::records::{GroupRecord, NodeState};
 use crate::mutants::{Mutant, active};
 use crate::partition::ReadResult;
+use crate::stored::Undecodable;
 use crate::time::HlcTimestamp;
 use crate::wire::quorum::{
     IssueDot, ReplicaCall, ReplicaRejection, ReplicaRequest, ReplicaResponse, ScanOutput, ScanRows,
@@ -341,9 +342,10 @@ impl Replicas {
 
     /// Executes a job's changes, each once its row is loaded.
     fn change_rows(&mut self, cx: &mut Context, id: u64, changes: Vec<(Bytes, RowChange)>) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = self
+            .jobs
+            .get_mut(&id)
+            .expect("the caller has just added the job");
         // The extra count keeps the job until all its changes are queued.
         job.changes = changes.len() + 1;
         let group = job.group.clone();
@@ -412,7 +414,7 @@ impl Replicas {
     fn on_row(&mut self, cx: &mut Context, root: u64, key: &Bytes, result: ReadResult) {
         let loaded = match result {
             ReadResult::Record(None) => Some(None),
-            ReadResult::Record(Some(record)) => decode_stored(cx, &record).map(Some),
+            ReadResult::Record(Some(record)) => decode_stored(cx, GroupId(root), &record).map(Some),
             _ => None,
         };
         let Some(journal) = self.journals.get_mut(&root) else {
@@ -457,7 +459,8 @@ impl Replicas {
             };
             let rows = page.rows.into_iter().map(|row| (row.key, row.value));
             let rows = get.into_iter().chain(rows);
-            let sets = rows.map(|(key, value)| Some((key, decode_stored(cx, &value)?)));
+            let sets =
+                rows.map(|(key, value)| Some((key, decode_stored(cx, job.group.group(), &value)?)));
             Some((sets.collect::<Option<Vec<_>>>()?, page.last))
         });
         let Some((mut sets, last)) = decoded else {
@@ -483,8 +486,16 @@ impl Replicas {
             }
             _ => {
                 let rules = SweepRules::new(cx, &job.group, horizon, expires_items(cx, &job.group));
-                let due = sets.into_iter().filter(|(_, set)| rules.applies_to(set));
-                let changes = due.map(|(key, _)| (key, RowChange::Sweep)).collect();
+                let mut changes = Vec::new();
+                for (key, set) in sets {
+                    match rules.applies_to(&set) {
+                        Ok(is_due) => changes.extend(is_due.then_some((key, RowChange::Sweep))),
+                        Err(error) => {
+                            cx.report_damage(job.group.group(), &error);
+                            return respond(cx, job.to, Failure::NotReady.into());
+                        }
+                    }
+                }
                 self.jobs.insert(id, job);
                 return self.change_rows(cx, id, changes);
             }
@@ -565,12 +576,12 @@ fn decode_rows(
     rows.into_iter().map(decode).collect()
 }
 
-/// Decodes a row of the engine, or stops the node.
-fn decode_stored(cx: &mut Context, record: &Bytes) -> Option<SiblingSet> {
+/// Decodes a row of the engine, or marks the node as damaged.
+fn decode_stored(cx: &Context, group: GroupId, record: &Bytes) -> Option<SiblingSet> {
     let set = SiblingSet::from_record(record);
     if set.is_none() {
-        let why = "a row of a leaderless table cannot be decoded".to_owned();
-        cx.outbox.push(Output::Fatal(Fatal::Inconsistent(why)));
+        let error = Undecodable::new("a row of a leaderless table", "its siblings are invalid");
+        cx.report_damage(group, &error);
     }
     set
 }
@@ -599,4 +610,88 @@ fn add_scanned(
         value: with_horizon(Some(set), horizon).to_record(),
     };
     response.rows = sets.into_iter().map(row).collect();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::leaderless::siblings::Sibling;
+    use crate::meta::fixtures::single_node_cluster;
+    use crate::meta::records::{Member, Table, TtlSettings};
+    use crate::reactor::fixtures::{config, is_damaged};
+    use crate::stored::fixtures::{GARBAGE, item_row};
+    use crate::time::Now;
+    use crate::wire::PeerMessage;
+
+    /// Sweeps a partition that holds one record. Returns whether the request was rejected, and
+    /// whether the node is damaged.
+    fn sweep(value: Bytes) -> (bool, bool) {
+        let member = Member {
+            node: 1,
+            ..Default::default()
+        };
+        let group = GroupRecord {
+            id: 7,
+            root: 7,
+            table: 1,
+            members: vec![member],
+            ..Default::default()
+        };
+        let ttl = TtlSettings {
+            enabled: true,
+            ..Default::default()
+        };
+        let table = Table {
+            id: 1,
+            ttl: Some(ttl),
+            ..Default::default()
+        };
+        let (cx, mut state) = (
+            &mut Context::new(config(), Now::default()),
+            single_node_cluster(),
+        );
+        state.tables.insert(1, table);
+        state.groups.insert(7, group.clone());
+        (cx.view, cx.registered) = (Arc::new(cx.view.next(state, None)), true);
+        let to = Requester {
+            node: NodeId(1),
+            reactor: 0,
+            call: Default::default(),
+            lane: Lane::Small,
+        };
+        let mut replicas = Replicas::default();
+        let job = replicas.add_job(to, group.into(), Default::default(), Charge::default());
+        let page = RowsResponse {
+            rows: vec![Row {
+                value,
+                ..item_row()
+            }],
+            ..Default::default()
+        };
+        let (call, read) = (ReplicaCall::Sweep(Default::default()), Response::Rows(page));
+        replicas.on_query(cx, job, call, 0, ReadResult::Response(read));
+        let Some(PeerMessage::ReplicaResponse(response)) = cx.outbox.local.pop_front() else {
+            panic!("the request has no response");
+        };
+        (response.rejection.is_some(), is_damaged(cx))
+    }
+
+    #[test]
+    fn undecodable_row_or_sibling_fails_the_request_and_damages_the_node() {
+        let row_with = |item| {
+            let mut sibling = Sibling {
+                item: Some(item),
+                ..Default::default()
+            };
+            sibling.dot.clock = 1;
+            let mut set = SiblingSet::default();
+            set.write(&Default::default(), sibling);
+            assert!(SiblingSet::from_record(&set.to_record()).is_some());
+            set.to_record()
+        };
+        let item = kv_model::encoding::item::encode(&Default::default());
+        assert_eq!(sweep(row_with(item)), (false, false));
+        assert_eq!(sweep(row_with(GARBAGE)), (true, true));
+        assert_eq!(sweep(GARBAGE), (true, true));
+    }
 }

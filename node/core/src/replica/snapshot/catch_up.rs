@@ -28,6 +28,7 @@ use crate::ids::{GroupId, ReplicaId};
 use crate::meta::View;
 use crate::store;
 use crate::store::{Batch, ColumnFamily, KeyRange, Reader};
+use crate::stored::Undecodable;
 use crate::time::Now;
 use crate::wire::codec;
 
@@ -198,9 +199,8 @@ impl CatchUpLogs {
                 ..Default::default()
             };
             append.set_msg_type(MessageType::MsgAppend);
-            let Ok(bytes) = append.write_to_bytes() else {
-                return;
-            };
+            let bytes = append.write_to_bytes();
+            let bytes = bytes.expect("a Raft message has no required fields");
             catch_up.bytes += bytes.len() as u64;
             catch_up.span.last = (entry.index, entry.term);
             batch.put(ColumnFamily::State, row(group, entry.index), bytes);
@@ -339,10 +339,17 @@ impl Snapshots {
         let Some((id, to)) = self.catch_up_logs.reads.remove(&transfer) else {
             return false;
         };
-        let kept = pairs.iter().map_while(|(.., row)| codec::message(row).ok());
+        let kept = match pairs.iter().map(|(.., row)| codec::message(row)).collect() {
+            Ok(kept) => kept,
+            Err(why) => {
+                cx.report_damage(id, &Undecodable::new("an entry of a catch-up log", why));
+                self.end_catch_up(cx, id);
+                return true;
+            }
+        };
         let replica = cx.replicas.get(&id);
         let replica = replica.filter(|replica| replica.group.is_leader());
-        let append = replica.and_then(|replica| replica.group.catch_up_append(to, kept.collect()));
+        let append = replica.and_then(|replica| replica.group.catch_up_append(to, kept));
         if let Some(append) = append {
             cx.counts.catch_up_pages_sent += 1;
             cx.send_raft_message(id, append);
@@ -362,12 +369,17 @@ pub fn delete_catch_up_logs(cx: &mut Context, store: &dyn Reader) -> store::Resu
     loop {
         let mut found = None;
         store.scan(&left, false, &mut |key, _| {
-            found = key.get(1..9).and_then(|id| id.try_into().ok());
+            found = Some(key[1..].first_chunk().copied());
             false
         })?;
-        let Some(group) = found.map(|id| GroupId(u64::from_be_bytes(id))) else {
+        let Some(id) = found else {
             break;
         };
+        let id = id.ok_or_else(|| store::Error::Corrupt {
+            place: "a catch-up log".into(),
+            detail: "a key is too short".into(),
+        })?;
+        let group = GroupId(u64::from_be_bytes(id));
         let kept = rows(group, 0);
         left.start = kept.end.clone();
         if cx.owns(group) {
@@ -653,5 +665,20 @@ mod tests {
         };
         store.scan(&all, false, &mut visit).unwrap();
         assert_eq!(left, [b"u"]);
+    }
+
+    #[test]
+    fn undecodable_entry_ends_the_catch_up_and_damages_the_node() {
+        let mut reactor = leader();
+        let (snapshots, cx) = (&mut reactor.snapshots, &mut reactor.cx);
+        snapshots.start_catch_up(cx, GROUP, LEARNER);
+        snapshots.catch_up_logs.reads.insert(7, (GROUP, LEARNER));
+        let planted = (
+            ColumnFamily::State,
+            row(GROUP, 10),
+            crate::stored::fixtures::GARBAGE,
+        );
+        assert!(snapshots.send_catch_up_page(cx, 7, &[planted]));
+        assert!(snapshots.catch_up_logs.by_group.is_empty() && fixtures::is_damaged(cx));
     }
 }

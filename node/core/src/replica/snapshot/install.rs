@@ -12,9 +12,7 @@ use crate::context::reservations::holds_rows;
 use crate::events::{Kind, Reason};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::records::Role;
-use crate::partition::PartitionState;
 use crate::partition::command::{replica_key, replica_ranges};
-use crate::replica::recover::{dedup_table_of, intents_of};
 use crate::scheduler::plan;
 use crate::store::{Batch, ColumnFamily, LogWrite};
 use crate::version;
@@ -100,6 +98,11 @@ impl Snapshots {
                     Lane::Small,
                     PeerMessage::SnapshotAck(ack),
                 );
+            }
+            Received::Malformed(ack, error) => {
+                cx.report_malformed_transfer(id, from, &error);
+                let kind = PeerMessage::SnapshotAck(ack);
+                cx.send(from, Target::Reactor(reactor), Lane::Small, kind);
             }
             Received::Ignored => {}
         }
@@ -204,12 +207,7 @@ impl Snapshots {
         let mut raised = version::FIRST;
         match &mut replica.machine {
             StateMachine::Partition(partition) => {
-                let kept = &received.kept;
-                partition.restore(PartitionState::new(
-                    state,
-                    dedup_table_of(kept),
-                    intents_of(kept),
-                ));
+                partition.restore(received.kept.with(state));
             }
             StateMachine::Metadata(metadata) => {
                 metadata.restored(state, received.metadata);
@@ -302,11 +300,12 @@ mod tests {
     use crate::consensus::GroupLog;
     use crate::context::io::Input;
     use crate::meta::MetaState;
-    use crate::meta::records::{GroupRecord, Member, Node};
+    use crate::meta::records::{GroupRecord, Key, Member, Node};
     use crate::partition::Partition;
-    use crate::partition::command::ReplicaState;
+    use crate::partition::command::{ReplicaState, intent_key, request_key};
     use crate::reactor::{Reactor, fixtures};
     use crate::store::memory::MemoryStore;
+    use crate::stored::fixtures::GARBAGE;
     use crate::time::Now;
     use crate::wire::Pair;
 
@@ -510,5 +509,38 @@ mod tests {
         assert!(!reactor.cx.replicas.contains_key(&GROUP));
         let (_, _, deletes) = &reactor.lifecycle.destroying[&GROUP];
         assert!(deletes.ops.len() > 1, "{deletes:?}");
+    }
+
+    #[test]
+    fn rejects_whole_snapshot_with_undecodable_row() {
+        for (column_family, key) in [
+            (ColumnFamily::State as i32, intent_key(b"k")),
+            (ColumnFamily::State as i32, request_key(GROUP, 4)),
+            (ColumnFamily::Meta as i32, Key::table(1).encode()),
+            (99, "k".into()),
+        ] {
+            let mut reactor = start();
+            let lifecycle = &mut reactor.lifecycle;
+            assert!(lifecycle.create_uninitialized_replica(&mut reactor.cx, GROUP, REPLICA));
+            assert!(accepts_chunk(&mut reactor, at(1)));
+            let last = SnapshotChunk {
+                group: GROUP.0,
+                to: REPLICA.0,
+                transfer: 1,
+                number: 1,
+                pairs: vec![Pair {
+                    column_family,
+                    key,
+                    value: GARBAGE,
+                }],
+                message: Some(Default::default()),
+                state: Some(Default::default()),
+                ..Default::default()
+            };
+            let cx = &mut reactor.cx;
+            assert_eq!(reactor.snapshots.on_chunk(cx, NodeId(2), last), None);
+            assert!((cx.outbox.outputs.iter()).any(|it| matches!(it, Output::Unstage(_))));
+            assert!(fixtures::has_reported_undecodable(cx));
+        }
     }
 }

@@ -28,7 +28,6 @@ use receive::Receivers;
 use send::Senders;
 
 use self::catch_up::CatchUpLogs;
-use crate::store::ColumnFamily;
 
 /// The size of a chunk, in bytes.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -53,17 +52,4 @@ pub struct Snapshots {
     /// Whether this reactor sends snapshots for moves while a partition is being repaired. Moves
     /// are not paused then.
     repairs: bool,
-}
-
-fn keyspace_number(keyspace: ColumnFamily) -> u32 {
-    match keyspace {
-        ColumnFamily::Data => 0,
-        ColumnFamily::ChangeLog => 1,
-        ColumnFamily::State => 2,
-        ColumnFamily::Meta => 3,
-    }
-}
-
-fn keyspace_of(number: u32) -> Option<ColumnFamily> {
-    ColumnFamily::ALL.get(number as usize).copied()
 }

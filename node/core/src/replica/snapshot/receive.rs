@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use raft::eraftpb;
 
-use super::{TIMEOUT_US, TRANSFERS_MAX, WINDOW, keyspace_of};
+use super::{TIMEOUT_US, TRANSFERS_MAX, WINDOW};
 use crate::context::io::Output;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
 use crate::partition::command::ReplicaState;
+use crate::replica::recover::KeptRows;
 use crate::store::ColumnFamily;
+use crate::stored::{self, Undecodable};
 use crate::time::Now;
 use crate::wire::{SnapshotAck, SnapshotChunk};
 
@@ -36,15 +37,15 @@ pub struct IncomingSnapshot {
     /// The size of the staged rows, in bytes.
     pub bytes: usize,
     last_message_us: u64,
-    /// The rows that the core also keeps in memory: the dedup table and the intents.
-    pub kept: Vec<(ColumnFamily, Bytes, Bytes)>,
+    pub kept: KeptRows,
     /// The metadata rows so far. They are decoded as they arrive, so that no chunk is kept.
     pub metadata: MetaState,
     pub state: Option<ReplicaState>,
 }
 
-/// The error for a chunk that no correct sender produces.
-struct Malformed;
+fn malformed(why: impl Into<stored::Source>) -> Undecodable {
+    Undecodable::new("a snapshot", why)
+}
 
 impl IncomingSnapshot {
     /// Stages the next chunk in order. Returns the Raft message if it is the last one.
@@ -52,18 +53,16 @@ impl IncomingSnapshot {
         &mut self,
         chunk: SnapshotChunk,
         out: &mut Vec<Output>,
-    ) -> Result<Option<eraftpb::Message>, Malformed> {
+    ) -> Result<Option<eraftpb::Message>, Undecodable> {
         self.next += 1;
         let mut pairs = Vec::with_capacity(chunk.pairs.len());
         for pair in chunk.pairs {
-            let keyspace = keyspace_of(pair.column_family).ok_or(Malformed)?;
-            if keyspace == ColumnFamily::State {
-                let row = (keyspace, pair.key.clone(), pair.value.clone());
-                self.kept.push(row);
-            } else if keyspace == ColumnFamily::Meta {
-                // The sender is an authenticated voter, so an unreadable row is from a newer
-                // version.
-                let _ = self.metadata.put_row(&pair.key, Some(pair.value.clone()));
+            let keyspace = ColumnFamily::try_from(pair.column_family).map_err(malformed)?;
+            match keyspace {
+                ColumnFamily::State => self.kept.add(&pair.key, pair.value.clone())?,
+                ColumnFamily::Meta => self.metadata.put_row(&pair.key, Some(pair.value.clone()))?,
+                // These rows are copied as they are, and checked when they are read.
+                ColumnFamily::Data | ColumnFamily::ChangeLog => {}
             }
             self.bytes += pair.key.len() + pair.value.len() + ROW_BYTES;
             pairs.push((keyspace, pair.key, pair.value));
@@ -75,11 +74,10 @@ impl IncomingSnapshot {
         let Some(message) = chunk.message else {
             return Ok(None);
         };
-        let state = chunk.state.ok_or(Malformed)?;
-        // Decode from a slice, so that the replica's range does not pin the whole frame in memory.
-        self.state = Some(prost::Message::decode(&state[..]).map_err(|_| Malformed)?);
+        let state = chunk.state.ok_or_else(|| malformed("it has no state"))?;
+        self.state = Some(stored::replica_state(&state)?);
         let message = crate::wire::codec::message(&message);
-        message.map(Some).map_err(|_| Malformed)
+        message.map(Some).map_err(malformed)
     }
 }
 
@@ -99,6 +97,8 @@ pub enum Received {
     Staged(SnapshotAck, Option<eraftpb::Message>),
     /// The chunk was rejected, and the transfer has failed.
     Rejected(SnapshotAck),
+    /// The same, because the chunk cannot be decoded.
+    Malformed(SnapshotAck, Undecodable),
     Ignored,
 }
 
@@ -143,15 +143,14 @@ impl Receivers {
                 stage,
                 bytes: 0,
                 last_message_us: now.mono_us,
-                kept: Vec::new(),
+                kept: KeptRows::default(),
                 metadata: MetaState::default(),
                 state: None,
             };
             self.receiving.insert(group, fresh);
         }
-        let Some(receiving) = self.receiving.get_mut(&group) else {
-            return Received::Ignored;
-        };
+        let receiving = self.receiving.get_mut(&group);
+        let receiving = receiving.expect("the transfer was known, or has just been added");
         receiving.last_message_us = now.mono_us;
         if chunk.number > receiving.next {
             if chunk.number < receiving.next + WINDOW as u64 {
@@ -164,9 +163,9 @@ impl Receivers {
         while let Some(chunk) = due {
             match receiving.stage(chunk, out) {
                 Ok(last) => message = last,
-                Err(Malformed) => {
+                Err(error) => {
                     self.forget(group, out);
-                    return Received::Rejected(rejection);
+                    return Received::Malformed(rejection, error);
                 }
             }
             due = receiving.early.remove(&receiving.next);
@@ -227,6 +226,8 @@ impl Receivers {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::wire::Pair;
 
@@ -258,7 +259,7 @@ mod tests {
         let next = |received| match received {
             Received::Staged(ack, message) => Some((ack.next, message.is_some())),
             Received::Ignored => None,
-            Received::Rejected(_) => panic!("the chunk was rejected"),
+            Received::Rejected(_) | Received::Malformed(..) => panic!("the chunk was rejected"),
         };
         assert_eq!(next(take(chunk(0, false))), Some((1, false)));
         let beyond = 1 + WINDOW as u64;

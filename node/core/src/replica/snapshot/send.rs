@@ -6,9 +6,7 @@ use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb;
 
-use super::{
-    CHUNK_BYTES, TIMEOUT_US, TRANSFERS_MAX, TRANSFERS_PER_KIND_MAX, WINDOW, keyspace_number,
-};
+use super::{CHUNK_BYTES, TIMEOUT_US, TRANSFERS_MAX, TRANSFERS_PER_KIND_MAX, WINDOW};
 use crate::context::io::Output;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::mutants::{Mutant, active};
@@ -291,7 +289,7 @@ impl Senders {
         chunk.pairs = pairs
             .into_iter()
             .map(|(keyspace, key, value)| Pair {
-                column_family: keyspace_number(keyspace),
+                column_family: keyspace as i32,
                 key,
                 value,
             })
@@ -313,9 +311,8 @@ impl Senders {
                 (metadata.index, metadata.term) = (current.applied_index, current.applied_term);
                 sending.state = current.clone();
             }
-            let Ok(bytes) = sending.message.write_to_bytes() else {
-                return Vec::new();
-            };
+            let bytes = sending.message.write_to_bytes();
+            let bytes = bytes.expect("a Raft message has no required fields");
             chunk.message = Some(bytes.into());
             chunk.state = Some(prost::Message::encode_to_vec(&sending.state).into());
         }

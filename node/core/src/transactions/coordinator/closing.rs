@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{CLEANUP_TIMEOUT_US, Coordinator, Purpose};
+use super::{CLEANUP_TIMEOUT_US, Coordinator, OWN_KEY, Purpose};
 use crate::api::{Attempt, Caller, Entries, Entry, Error, Operation, Response};
 use crate::context::Context;
 use crate::ids::GroupId;
@@ -30,9 +30,7 @@ pub(super) struct Closing {
 impl Coordinator {
     /// Closes the record of a committed transaction whose intents are all resolved.
     pub(super) fn close_record(&mut self, cx: &mut Context, number: u64) {
-        let Some(running) = self.running.get(&number) else {
-            return;
-        };
+        let running = self.transaction(number);
         // A partition whose clock is behind would let the client token expire early.
         let committed = running
             .committed
@@ -54,7 +52,8 @@ impl Coordinator {
             &running.sizes,
             version,
             committed,
-        );
+        )
+        .expect(OWN_KEY);
         self.closing.push(Closing { entry, tries: 1 });
         if self.closing.len() >= CLOSING_MAX {
             self.close_records(cx);

@@ -57,6 +57,9 @@ const CLEANUP_TIMEOUT_US: u64 = 10_000_000;
 /// Ticks between scans for orphaned records.
 const ORPHAN_SCAN_TICKS: u64 = 50;
 
+/// Why the key of a [`WriteTransaction`]'s attempt can always be decoded.
+const OWN_KEY: &str = "this coordinator has encoded the key of the record";
+
 /// The purpose of a request that the coordinator has sent. The numbers identify the transaction and
 /// the item.
 #[derive(Clone, Debug)]
@@ -250,6 +253,14 @@ impl Coordinator {
             cx.emit_effects(id, fx, |cx, query| self.query_record(cx, query));
         }
     }
+}
+
+/// Parses a record of `table`, or reports it. It may have come from another node.
+fn parse_record(cx: &mut Context, table: u64, item: &[u8]) -> Option<Record> {
+    let record = Record::parse(item);
+    record
+        .map_err(|error| cx.report_undecodable(table, &error))
+        .ok()
 }
 
 fn unexpected() -> Error {

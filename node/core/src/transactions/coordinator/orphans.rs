@@ -3,13 +3,12 @@
 
 use bytes::Bytes;
 
-use super::{CLEANUP_TIMEOUT_US, Coordinator, Purpose, QUERY_TIMEOUT_US};
+use super::{CLEANUP_TIMEOUT_US, Coordinator, Purpose, QUERY_TIMEOUT_US, parse_record};
 use crate::admission::TRANSACTIONS_MAX;
 use crate::api::{Caller, Error, Operation, Response};
 use crate::context::Context;
 use crate::ids::GroupId;
 use crate::transactions::record;
-use crate::transactions::record::Record;
 
 impl Coordinator {
     /// Scans the partitions that this reactor leads for committed records without a coordinator.
@@ -79,7 +78,9 @@ impl Coordinator {
             if self.len() >= TRANSACTIONS_MAX {
                 return;
             }
-            if let Ok(record) = Record::parse(&item) {
+            // A record that cannot be decoded stays open, so every pass reports it again. Stopping
+            // here would leave the other transactions incomplete.
+            if let Some(record) = parse_record(cx, table, &item) {
                 cx.counts.orphans_found += 1;
                 self.complete_committed(cx, table, record, None, deadline_us);
             }

@@ -2,19 +2,25 @@
 
 use bytes::Bytes;
 
-use super::{Coordinator, Purpose, QUERY_TIMEOUT_US};
-use crate::api::{Caller, Error, Operation, Response};
+use super::{Coordinator, Purpose, QUERY_TIMEOUT_US, parse_record};
+use crate::api::{Attempt, Caller, Error, Operation, Response};
 use crate::context::Context;
 use crate::context::partitions::RecordQuery;
 use crate::partition::intents::AttemptStatus;
 use crate::transactions::record;
-use crate::transactions::record::Record;
 
 impl Coordinator {
     /// Reads the record of an intent. If `abort` is set, tries to abort the attempt instead.
     pub fn query_record(&mut self, cx: &mut Context, query: RecordQuery) {
         let operation = if query.abort {
-            Operation::Write(record::abort(&query.attempt, cx.now.wall_ms))
+            match record::abort(&query.attempt, cx.now.wall_ms) {
+                Ok(abort) => Operation::Write(abort),
+                // The key came with a request, so the intent may be the same on all replicas.
+                Err(error) => {
+                    cx.report_undecodable(query.attempt.table, &error);
+                    return self.deliver_status(cx, query, AttemptStatus::Unknown);
+                }
+            }
         } else {
             Operation::Get(record::get(&query.attempt))
         };
@@ -36,17 +42,12 @@ impl Coordinator {
         query: RecordQuery,
         result: Result<Response, Error>,
     ) {
-        let status_of = |item: Option<Bytes>| match item.as_deref().map(Record::parse) {
-            None => AttemptStatus::Pending,
-            Some(Ok(record)) => record.status(&query.attempt.id),
-            Some(Err(_)) => AttemptStatus::Unknown,
-        };
         let status = match result {
-            Ok(Response::Get(got)) => status_of(got.item),
+            Ok(Response::Get(got)) => status_in(cx, got.item, &query.attempt),
             Ok(Response::Write(_)) => AttemptStatus::Aborted,
             // The condition returns the existing record. Only an administrator can delete the table
             // of records.
-            Err(Error::ConditionFailed { item }) => match status_of(item) {
+            Err(Error::ConditionFailed { item }) => match status_in(cx, item, &query.attempt) {
                 AttemptStatus::Pending => {
                     let touch = Operation::Write(record::touch(&query.attempt));
                     let deadline_us = cx.now.mono_us + QUERY_TIMEOUT_US;
@@ -93,5 +94,14 @@ impl Coordinator {
         self.call_partition(cx, group, |partition, group, now, fx| {
             partition.on_transaction_status(group, &row, number, status, now, fx);
         });
+    }
+}
+
+/// The status of an attempt whose record is `item`.
+pub(super) fn status_in(cx: &mut Context, item: Option<Bytes>, attempt: &Attempt) -> AttemptStatus {
+    match item.map(|item| parse_record(cx, attempt.table, &item)) {
+        None => AttemptStatus::Pending,
+        Some(Some(record)) => record.status(&attempt.id),
+        Some(None) => AttemptStatus::Unknown,
     }
 }

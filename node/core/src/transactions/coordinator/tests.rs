@@ -4,12 +4,19 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use super::record_queries::status_in;
 use super::{Purpose, WriteTransaction};
 use crate::admission::TRANSACTION_READ_BYTES_MAX;
-use crate::api::{Action, Caller, Error, Get, GetResponse, WriteResponse};
+use crate::api::{Action, Caller, Error, Get, GetResponse, PageResponse, Response, WriteResponse};
 use crate::context::io::{Output, TransactError, TransactRead, TransactResult};
+use crate::context::partitions::RecordQuery;
+use crate::ids::GroupId;
+use crate::meta::MetaState;
+use crate::meta::records::{Record, TRANSACTIONS_ACCOUNT, TRANSACTIONS_TABLE, Table, TableState};
+use crate::partition::intents::AttemptStatus;
 use crate::reactor::{Reactor, fixtures};
 use crate::store::memory::MemoryStore;
+use crate::stored::fixtures::GARBAGE;
 use crate::time::{HlcTimestamp, Now};
 use crate::transactions::record;
 use crate::transactions::record::ItemLocation;
@@ -194,6 +201,7 @@ fn repeated_transaction_responds_after_its_intents_are_gone() {
         HlcTimestamp(1),
         0,
     )
+    .unwrap()
     .action
     else {
         panic!("a commit is a put");
@@ -319,4 +327,77 @@ fn bounds_memory_of_read_transactions() {
         Some(Err(TransactError::Failed(Error::Throttled(_))))
     ));
     assert_eq!(reactor.coordinator.read_bytes, 0);
+}
+
+#[test]
+fn undecodable_record_decides_no_transaction() {
+    let mut reactor = with_transaction(1, true);
+    let (coordinator, cx) = (&mut reactor.coordinator, &mut reactor.cx);
+    coordinator.on_prepared(cx, NUMBER, 0, prepared());
+    let item = Some(GARBAGE);
+    coordinator.on_committed(cx, NUMBER, Err(Error::ConditionFailed { item }));
+    assert!(fixtures::has_reported_undecodable(cx));
+    assert_eq!(finishes_sent(&reactor), (vec![], false));
+    assert!(matches!(
+        response(&mut reactor),
+        Some(Err(TransactError::Failed(Error::OutcomeUnknown(_))))
+    ));
+}
+
+#[test]
+fn undecodable_record_of_a_client_token_is_reported() {
+    let mut reactor = with_transaction(1, true);
+    let (coordinator, cx) = (&mut reactor.coordinator, &mut reactor.cx);
+    coordinator.on_record_read(cx, NUMBER, Ok(Some(GARBAGE)));
+    assert!(fixtures::has_reported_undecodable(cx));
+}
+
+#[test]
+fn undecodable_record_resolves_no_intent() {
+    let cx = &mut start().cx;
+    let attempt = record::attempt(7, "account", None, "me".into());
+    assert_eq!(
+        status_in(cx, Some(GARBAGE), &attempt),
+        AttemptStatus::Unknown
+    );
+    assert!(fixtures::has_reported_undecodable(cx));
+}
+
+#[test]
+fn intent_with_undecodable_record_key_is_not_aborted() {
+    let mut reactor = start();
+    let mut attempt = record::attempt(7, "account", None, "me".into());
+    attempt.key = GARBAGE;
+    let query = RecordQuery {
+        group: GroupId(3),
+        row: "row".into(),
+        number: 1,
+        attempt,
+        abort: true,
+    };
+    reactor.coordinator.query_record(&mut reactor.cx, query);
+    assert_eq!(reactor.coordinator.next_token, 0, "nothing was sent");
+    assert!(fixtures::has_reported_undecodable(&reactor.cx));
+}
+
+#[test]
+fn undecodable_orphan_is_reported() {
+    let (mut reactor, mut state) = (start(), MetaState::default());
+    let table = Record::Table(Table {
+        account: TRANSACTIONS_ACCOUNT.into(),
+        name: TRANSACTIONS_TABLE.into(),
+        state: TableState::Active as i32,
+        ..Default::default()
+    });
+    state
+        .put_row(&table.key().encode(), Some(table.encode()))
+        .unwrap();
+    let (coordinator, cx) = (&mut reactor.coordinator, &mut reactor.cx);
+    cx.view = cx.view.next(state, None).into();
+    let page = PageResponse {
+        items: vec![GARBAGE],
+        ..Default::default()
+    };
+    coordinator.on_orphans_scanned(cx, GroupId(3), Ok(Response::Page(page)));
+    assert!(fixtures::has_reported_undecodable(cx) && coordinator.len() == 0);
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{
-    CLEANUP_TIMEOUT_US, Coordinator, PREPARE_TIMEOUT_US, Purpose, RETRY_US, WriteTransaction,
+    CLEANUP_TIMEOUT_US, Coordinator, OWN_KEY, PREPARE_TIMEOUT_US, Purpose, RETRY_US,
+    WriteTransaction, parse_record,
 };
 use crate::api::{Attempt, Caller, Error, Finish, Operation, Prepare, WriteResponse};
 use crate::context::Context;
@@ -43,6 +44,13 @@ impl WriteTransaction {
 }
 
 impl Coordinator {
+    /// Returns a transaction that the caller has found or added since it last sent a request. A
+    /// response may be immediate, and may end the transaction.
+    pub(super) fn transaction(&mut self, number: u64) -> &mut WriteTransaction {
+        let running = self.running.get_mut(&number);
+        running.expect("only a response ends a transaction")
+    }
+
     pub fn on_transact_write(&mut self, cx: &mut Context, transact: TransactWrite) {
         let TransactWrite {
             token,
@@ -75,7 +83,7 @@ impl Coordinator {
         // clock.
         let row = &attempt.record;
         let time = cx.gateway.time_of(&cx.view, table, row, cx.now);
-        attempt.expires = time.0 + (ATTEMPT_TIMEOUT_MS << 16);
+        attempt.expires = time.plus_ms(ATTEMPT_TIMEOUT_MS).0;
         let locations = writes.iter().map(|write| ItemLocation {
             table: write.table,
             row: write.row.clone(),
@@ -165,9 +173,7 @@ impl Coordinator {
 
     fn commit_transaction(&mut self, cx: &mut Context, number: u64) {
         let now_ms = cx.now.wall_ms;
-        let Some(running) = self.running.get_mut(&number) else {
-            return;
-        };
+        let running = self.transaction(number);
         let expires = HlcTimestamp(running.attempt.expires);
         let locations = running.locations.clone();
         if running.has_client_token {
@@ -184,7 +190,8 @@ impl Coordinator {
             &running.sizes,
             running.commit_timestamp,
             now_ms,
-        );
+        )
+        .expect(OWN_KEY);
         let deadline_us = running
             .deadline_us
             .min(running.started + ATTEMPT_TIMEOUT_MS * 1000);
@@ -231,10 +238,8 @@ impl Coordinator {
 
     fn abort_in_record(&mut self, cx: &mut Context, number: u64) {
         let now_ms = cx.now.wall_ms;
-        let Some(running) = self.running.get_mut(&number) else {
-            return;
-        };
-        let write = Operation::Write(record::abort(&running.attempt, now_ms));
+        let running = self.transaction(number);
+        let write = Operation::Write(record::abort(&running.attempt, now_ms).expect(OWN_KEY));
         let (caller, deadline_us) = (running.caller.clone(), running.deadline_us);
         self.send(cx, Purpose::Abort(number), caller, write, deadline_us, None);
     }
@@ -267,11 +272,9 @@ impl Coordinator {
 
     /// Handles a commit or an abort that found an existing record.
     fn on_other_record(&mut self, cx: &mut Context, number: u64, item: Option<Bytes>) {
-        let Some(running) = self.running.get_mut(&number) else {
-            return;
-        };
-        let record = item.as_deref().map(Record::parse);
-        let Some(Ok(record)) = record else {
+        let running = self.transaction(number);
+        let record = item.and_then(|item| parse_record(cx, running.attempt.table, &item));
+        let Some(record) = record else {
             let message = "cannot read the transaction's record";
             let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
             return self.end_transaction(cx, number, Some(Err(error)));
@@ -298,9 +301,7 @@ impl Coordinator {
     /// Another attempt with the same client token has committed. Aborts this attempt, and completes
     /// the other one if necessary.
     fn on_earlier_commit(&mut self, cx: &mut Context, number: u64, record: Record) {
-        let Some(running) = self.running.get_mut(&number) else {
-            return;
-        };
+        let running = self.transaction(number);
         if record.digest != running.digest {
             running.result = Some(Err(TransactError::Mismatch));
             return self.finish_all(cx, number, false);
@@ -366,8 +367,11 @@ impl Coordinator {
         number: u64,
         result: Result<Option<Bytes>, Error>,
     ) {
+        let Some(running) = self.running.get_mut(&number) else {
+            return;
+        };
         let record = match result {
-            Ok(Some(item)) => Record::parse(&item).ok(),
+            Ok(Some(item)) => parse_record(cx, running.attempt.table, &item),
             Ok(None) => return self.cancel_transaction(cx, number),
             Err(_) => None,
         };
@@ -375,9 +379,6 @@ impl Coordinator {
             Some(record) if record.committed => self.on_earlier_commit(cx, number, record),
             Some(_) => self.cancel_transaction(cx, number),
             None => {
-                let Some(running) = self.running.get_mut(&number) else {
-                    return;
-                };
                 // A condition may have failed because an earlier attempt committed.
                 let message = "cannot determine whether this client token was already used";
                 let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
@@ -389,9 +390,7 @@ impl Coordinator {
 
     /// Aborts a transaction because an item was rejected.
     fn cancel_transaction(&mut self, cx: &mut Context, number: u64) {
-        let Some(running) = self.running.get_mut(&number) else {
-            return;
-        };
+        let running = self.transaction(number);
         let errors = running.prepared.iter().map(|result| match result {
             Some(Err(error)) => Some(error.clone()),
             _ => None,
@@ -426,9 +425,7 @@ impl Coordinator {
 
     /// Sends the decision to the items' partitions.
     fn finish_all(&mut self, cx: &mut Context, number: u64, commit: bool) {
-        let Some(running) = self.running.get_mut(&number) else {
-            return;
-        };
+        let running = self.transaction(number);
         (running.commit, running.ending) = (commit, true);
         let items = if commit {
             (0..running.locations.len()).collect()
@@ -443,9 +440,7 @@ impl Coordinator {
 
     fn send_finishes(&mut self, cx: &mut Context, number: u64, items: Vec<usize>) {
         let now = cx.now.mono_us;
-        let Some(running) = self.running.get_mut(&number) else {
-            return;
-        };
+        let running = self.transaction(number);
         running.finishing += items.len();
         let finishes = items.into_iter().map(|at| (at, running.finish(at)));
         let finishes: Vec<(usize, Finish)> = finishes.collect();
@@ -498,9 +493,7 @@ impl Coordinator {
     }
 
     fn finished(&mut self, cx: &mut Context, number: u64) {
-        let Some(running) = self.running.get_mut(&number) else {
-            return;
-        };
+        let running = self.transaction(number);
         if !running.commit {
             cx.counts.transactions_aborted += 1;
             if let Some(record) = running.earlier_commit.take() {
