@@ -110,7 +110,7 @@ impl RollbackCheck {
     }
 
     pub fn tick(&mut self, cx: &mut Context, meta_client: &MetadataClient) {
-        if !cx.registered {
+        if !cx.registration.is_complete {
             self.ask_peers(cx, meta_client);
         } else if cx.ticks.is_multiple_of(MARK_TICKS) {
             self.advance(cx);
@@ -121,7 +121,7 @@ impl RollbackCheck {
     }
 
     fn ask_peers(&mut self, cx: &mut Context, meta_client: &MetadataClient) {
-        let mut peers = meta_client.leader_candidates(cx);
+        let mut peers = meta_client.leader_candidates(&cx.view);
         if !cx.view.state.is_loaded() {
             peers.extend(&cx.config.seeds);
         }
@@ -211,7 +211,7 @@ impl RollbackCheck {
         }
         let known = response.known.filter(|it| it.nonce != cx.config.nonce);
         match known.filter(|known| known.is_after(&self.at_start)) {
-            None => drop(cx.confirmed_by.insert(from)),
+            None => drop(cx.registration.confirmed_by.insert(from)),
             Some(known) => cx.outbox.push(Output::Fatal(Fatal::DiskRolledBack(format!(
                 "node {from} has seen mark {} of node {}, from its start {}, but the disk has only \
                  mark {}, from start {}",
@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn rejects_an_old_copy_however_often_it_restarts() {
         let mut node = Node::start(MemoryLog::default(), 1, 11);
-        node.cx.registered = true;
+        node.cx.registration.is_complete = true;
         node.run(3, true);
         let copy = node.log.copy();
         node.run(1, true);
@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn an_idle_node_writes_no_marks() {
         let mut node = Node::start(MemoryLog::default(), 1, 11);
-        node.cx.registered = true;
+        node.cx.registration.is_complete = true;
         assert_eq!(node.run(2, true), 2);
         assert_eq!(node.run(10, false), 0);
         assert_eq!(node.check.reported, Some(node.check.own));
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn a_mark_is_not_reported_before_it_is_durable() {
         let mut node = Node::start(MemoryLog::default(), 1, 11);
-        node.cx.registered = true;
+        node.cx.registration.is_complete = true;
         for _ in 0..5 {
             let has_writes = &node.cx.config.has_synced_writes;
             has_writes.store(true, Ordering::Relaxed);

@@ -19,6 +19,7 @@ use raft::eraftpb::Entry;
 
 use crate::context::Context;
 use crate::context::io::{Lane, Output};
+use crate::context::replicas::Replicas;
 use crate::context::tick_sets::poll_ticks;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::GroupRecord;
@@ -124,7 +125,7 @@ impl Scrubber {
             return;
         };
         if let Some(step) = &self.step {
-            if !leads(cx, step.group, step.entry.1) || step.state.pass != scrub.pass {
+            if !leads(&cx.replicas, step.group, step.entry.1) || step.state.pass != scrub.pass {
                 self.step = None;
             } else if cx.now.mono_us >= step.began_us + STEP_TIMEOUT_US {
                 self.end_step(cx);
@@ -135,7 +136,7 @@ impl Scrubber {
             return;
         }
         let is_current = |(id, term, state): &(_, _, ScrubState)| {
-            leads(cx, *id, *term) && state.pass == scrub.pass
+            leads(&cx.replicas, *id, *term) && state.pass == scrub.pass
         };
         if !self.next.as_ref().is_some_and(is_current) {
             (self.next, self.previous, self.retries) = (self.choose_group(cx, scrub), None, 0);
@@ -183,7 +184,7 @@ impl Scrubber {
         let Some(entry) = group.propose(Command::checksum(state.clone()).encode_entry()) else {
             return;
         };
-        cx.dirty.insert(id);
+        cx.due.dirty.insert(id);
         self.next = None;
         if state.cursor.is_none() {
             self.finished = Some((id, entry.0));
@@ -328,7 +329,7 @@ impl Scrubber {
 
     /// Pauses for so long that `steps` such steps at a time take the background share.
     fn pause(&mut self, cx: &Context, began_us: u64, steps: u64) {
-        let share = u64::from(cx.background.share_percent().max(1));
+        let share = u64::from(cx.admission.background.share_percent().max(1));
         let busy_us = cx.now.mono_us - began_us;
         let pause_us = (busy_us * steps * 100 / share).saturating_sub(busy_us);
         self.resumes_us = cx.now.mono_us + pause_us.min(PAUSE_MAX_US);
@@ -384,8 +385,8 @@ impl Scrubber {
     }
 }
 
-fn leads(cx: &Context, id: GroupId, term: u64) -> bool {
-    let replica = cx.replicas.get(&id);
+fn leads(replicas: &Replicas, id: GroupId, term: u64) -> bool {
+    let replica = replicas.get(&id);
     replica.is_some_and(|replica| replica.group.is_leader() && replica.group.term() == term)
 }
 

@@ -11,7 +11,7 @@ use crate::partition::consumers::{Consumer, ConsumerUpdate, TOMBSTONE_GC_ID};
 /// Proposes the consumers' checkpoints, and adds or removes consumers to match the table's
 /// definition.
 pub(super) fn propose_checkpoints(tasks: &mut Tasks, cx: &mut Context, id: GroupId) {
-    let Some((term, partition)) = cx.leading(id) else {
+    let Some((term, partition)) = cx.replicas.leading(id) else {
         return;
     };
     let Some(definition) = partition.definition() else {
@@ -69,7 +69,7 @@ pub fn ready_consumers(cx: &Context) -> Vec<ConsumerReport> {
     let groups = pending.flat_map(|table| cx.view.state.groups_of(*table));
     groups
         .filter_map(|group| {
-            let (_, partition) = cx.leading(group.group())?;
+            let (_, partition) = cx.replicas.leading(group.group())?;
             let state = &partition.state;
             let ready = state
                 .consumers

@@ -44,7 +44,7 @@ pub(crate) fn leader(consumers: Vec<Consumer>) -> Reactor {
     let store = MemoryStore::default();
     let mut reactor =
         Reactor::start(fixtures::config(), &store, &[], at(0)).expect("the reactor starts");
-    reactor.cx.registered = true;
+    reactor.cx.registration.is_complete = true;
     let entry = Entry {
         index: 2,
         term: 1,

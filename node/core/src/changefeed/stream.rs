@@ -92,7 +92,7 @@ mod tests {
                 is_upper_bound: true,
                 at_us: reactor.cx.now.mono_us,
             };
-            reactor.cx.clocks.insert(NodeId(node), clock);
+            reactor.cx.clocks.by_node.insert(NodeId(node), clock);
         }
         let right_ms = reactor.cx.now.wall_ms;
         let mut reads = |wall_ms| {

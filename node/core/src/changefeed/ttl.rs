@@ -89,6 +89,7 @@ impl Job for Expire {
         }
         // Transaction records do not count as expired items.
         let table = cx
+            .replicas
             .leading(id.group)
             .map(|(_, partition)| partition.state.table);
         cx.counts.expired_items += u64::from(table != cx.records_table());

@@ -10,7 +10,9 @@ use crate::admission::background::Work;
 use crate::api;
 use crate::api::{Caller, Operation, Response};
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::context::io::{Output, Request};
+use crate::context::replicas::Replicas;
 use crate::gateway::Requester;
 use crate::ids::GroupId;
 use crate::partition::ReadResult;
@@ -43,18 +45,19 @@ impl ChangefeedWorker {
     }
 
     /// Whether an index may lack changes of a partition that this reactor leads.
-    pub fn has_index_lag(&self, cx: &Context, id: GroupId) -> bool {
-        propagate::has_index_lag(&self.tasks, cx, id)
+    pub fn has_index_lag(&self, replicas: &Replicas, id: GroupId) -> bool {
+        propagate::has_index_lag(&self.tasks, replicas, id)
     }
 
     /// Runs in every tick. It visits only the partitions that have consumers or TTL, which most do
     /// not.
     pub fn tick(&mut self, cx: &mut Context) {
-        if std::mem::take(&mut cx.tick_sets.has_lost_consumers) {
-            self.tasks.retain_groups(&cx.tick_sets.with_consumers);
+        if std::mem::take(&mut cx.due.tick_sets.has_lost_consumers) {
+            self.tasks.retain_groups(&cx.due.tick_sets.with_consumers);
         }
-        for id in cx.tick_sets.due_consumers(cx.ticks) {
+        for id in cx.due.tick_sets.due_consumers(cx.ticks) {
             let consumers = cx
+                .replicas
                 .leading(id)
                 .into_iter()
                 .flat_map(|(_, p)| &p.state.consumers);
@@ -72,7 +75,7 @@ impl ChangefeedWorker {
     /// Starts the tasks that wait for memory, as far as there is any.
     fn resume_waiting_tasks(&mut self, cx: &mut Context) {
         while let Some(&id) = self.tasks.waiting.front()
-            && self.tasks.memory.bytes() < changefeed_bytes_max(cx)
+            && self.tasks.memory.bytes() < changefeed_bytes_max(&cx.config)
         {
             self.start_jobs(cx, id.group);
             // The task may have had nothing left to do.
@@ -82,7 +85,7 @@ impl ChangefeedWorker {
 
     /// Starts all jobs of a partition that can run now.
     pub fn start_jobs(&mut self, cx: &mut Context, id: GroupId) {
-        let Some((term, partition)) = cx.leading(id) else {
+        let Some((term, partition)) = cx.replicas.leading(id) else {
             return;
         };
         let expires = partition
@@ -153,7 +156,7 @@ impl ChangefeedWorker {
 
     /// Starts a page if the task has one left. Forgets the task once its completion is replicated.
     fn start_backfill_page(&mut self, cx: &mut Context, id: TaskId) {
-        let incomplete = cx.leading(id.group).and_then(|(term, partition)| {
+        let incomplete = cx.replicas.leading(id.group).and_then(|(term, partition)| {
             let state = &partition.state;
             let consumer = state
                 .consumers
@@ -183,7 +186,7 @@ impl ChangefeedWorker {
         let (now, job) = (cx.now, job_of(id.job));
         let task = self.tasks.task(id, term, begin);
         let work = job.work();
-        let is_admitted = work.is_none_or(|work| cx.background.admits(work));
+        let is_admitted = work.is_none_or(|work| cx.admission.background.admits(work));
         if !is_admitted || !task.is_free(job.batches_max(), now.mono_us) || !wanted(task.ahead()) {
             return;
         }
@@ -196,10 +199,10 @@ impl ChangefeedWorker {
         {
             return;
         }
-        let partition = cx.leading(id.group);
+        let partition = cx.replicas.leading(id.group);
         let backlog = partition.map_or(0, |(_, p)| p.state.logged_bytes.saturating_sub(read_until));
         let is_small = id.job == JobKind::Propagate && backlog <= SMALL_BACKLOG_BYTES;
-        let bytes_max = changefeed_bytes_max(cx);
+        let bytes_max = changefeed_bytes_max(&cx.config);
         let skips_queue = is_small && self.tasks.memory.bytes() < 2 * bytes_max;
         if !skips_queue && !self.tasks.admit_read(id, bytes_max) {
             return;
@@ -241,7 +244,7 @@ impl ChangefeedWorker {
             return true;
         }
         cx.compare_clocks();
-        !cx.admission.clock_ahead
+        !cx.admission.state.clock_ahead
     }
 
     /// Handles the rows that a task has read.
@@ -274,7 +277,7 @@ impl ChangefeedWorker {
             }
             _ => return self.fail_task(cx, id),
         };
-        let Some((_, partition)) = cx.leading(group) else {
+        let Some((_, partition)) = cx.replicas.leading(group) else {
             return self.tasks.forget(id);
         };
         let job = job_of(id.job);
@@ -368,6 +371,7 @@ impl ChangefeedWorker {
     fn advance_task(&mut self, cx: &mut Context, id: TaskId) {
         let now_us = cx.now.mono_us;
         let logged = cx
+            .replicas
             .leading(id.group)
             .map_or(0, |(_, p)| p.state.logged_bytes);
         let Some(task) = self.tasks.get_mut(&id) else {
@@ -395,9 +399,9 @@ impl ChangefeedWorker {
     }
 }
 
-fn changefeed_bytes_max(cx: &Context) -> usize {
-    let admission = &cx.config.admission;
-    admission.changefeed_bytes_max(cx.config.reactors)
+fn changefeed_bytes_max(config: &Config) -> usize {
+    let admission = &config.admission;
+    admission.changefeed_bytes_max(config.reactors)
 }
 
 #[cfg(test)]
@@ -451,7 +455,7 @@ mod tests {
             // After its second failure, a task backs off instead of waiting for memory.
             let (bytes, bytes_max) = (
                 reactor.changefeed.tasks.memory.bytes(),
-                changefeed_bytes_max(&reactor.cx),
+                changefeed_bytes_max(&reactor.cx.config),
             );
             assert!(bytes <= bytes_max);
             assert!(bytes == bytes_max || reactor.changefeed.tasks.waiting.is_empty());
@@ -487,7 +491,7 @@ mod tests {
             consumer: 9,
             job,
         };
-        let (term, _) = cx.leading(GROUP).unwrap();
+        let (term, _) = cx.replicas.leading(GROUP).unwrap();
         worker.tasks.task(id, term, Progress::default);
         worker.tasks.reads.insert(u64::MAX, (id, Charge::default()));
         let read = RowsResponse {

@@ -1,6 +1,8 @@
 //! Estimates the wall clocks of other nodes from their frames, to detect that this node's clock is
 //! ahead.
 
+use std::collections::BTreeMap;
+
 use super::Context;
 use crate::ids::NodeId;
 use crate::time::CLOCK_AHEAD_MS;
@@ -10,6 +12,15 @@ const CLOCK_KEPT_US: u64 = 60_000_000;
 /// A tighter upper bound replaces an estimate immediately. Any upper bound replaces one that is
 /// this old, in µs.
 const CLOCK_OLD_US: u64 = 3_000_000;
+
+/// What the reactor knows of the wall clocks of other nodes.
+#[derive(Debug, Default)]
+pub struct PeerClocks {
+    /// The clocks of the nodes that were heard from recently.
+    pub by_node: BTreeMap<NodeId, PeerClock>,
+    /// How far the median of those clocks and this node's is ahead of the monotonic clock, in ms.
+    median_ahead_ms: Option<i64>,
+}
 
 /// An estimate of a peer's wall clock.
 #[derive(Clone, Copy, Debug)]
@@ -46,13 +57,13 @@ impl Context {
             (false, false) => ahead_ms > known.ahead_ms,
             (_, is_upper_bound) => is_upper_bound,
         };
-        if self.clocks.get(&from).is_none_or(is_better) {
+        if self.clocks.by_node.get(&from).is_none_or(is_better) {
             let clock = PeerClock {
                 ahead_ms,
                 is_upper_bound,
                 at_us,
             };
-            self.clocks.insert(from, clock);
+            self.clocks.by_node.insert(from, clock);
             self.compare_clocks();
         }
     }
@@ -63,17 +74,18 @@ impl Context {
     pub fn compare_clocks(&mut self) {
         let now_us = self.now.mono_us;
         self.clocks
+            .by_node
             .retain(|_, clock| now_us < clock.at_us + CLOCK_KEPT_US);
         let others = self.clock_offsets().map(|(_, ahead_ms)| ahead_ms);
         let mut offsets: Vec<i64> = others.chain([0]).collect();
         offsets.sort_unstable();
-        self.admission.clock_ahead = offsets[offsets.len() / 2] < -(CLOCK_AHEAD_MS as i64);
+        self.admission.state.clock_ahead = offsets[offsets.len() / 2] < -(CLOCK_AHEAD_MS as i64);
         let median_ms = self.own_ahead_ms() + offsets[(offsets.len() - 1) / 2];
-        self.median_ahead_ms = (offsets.len() > 1).then_some(median_ms);
+        self.clocks.median_ahead_ms = (offsets.len() > 1).then_some(median_ms);
         if self.config.reactor == 0 {
             self.config
                 .admission
-                .set_median_clock_ms(self.median_ahead_ms);
+                .set_median_clock_ms(self.clocks.median_ahead_ms);
         }
     }
 
@@ -82,7 +94,7 @@ impl Context {
     /// from the moment of a jump.
     pub fn confirmed_wall_ms(&self) -> Option<u64> {
         let of_node = || self.config.admission.median_clock_ms();
-        let ahead_ms = self.median_ahead_ms.or_else(of_node)?;
+        let ahead_ms = self.clocks.median_ahead_ms.or_else(of_node)?;
         let median_ms = (self.now.mono_us / 1000).saturating_add_signed(ahead_ms);
         Some(self.now.wall_ms.min(median_ms + CLOCK_AHEAD_MS))
     }
@@ -95,7 +107,7 @@ impl Context {
     /// How far the wall clock of each recently heard node is ahead of this node's, in ms.
     pub fn clock_offsets(&self) -> impl Iterator<Item = (NodeId, i64)> {
         let own_ms = self.own_ahead_ms();
-        let clocks = self.clocks.iter();
+        let clocks = self.clocks.by_node.iter();
         clocks.map(move |(node, clock)| (*node, clock.ahead_ms - own_ms))
     }
 }

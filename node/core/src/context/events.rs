@@ -75,7 +75,7 @@ impl Context {
     }
 
     pub fn emit_raft_warnings(&mut self) {
-        for warning in self.raft_warnings.take() {
+        for warning in self.outbox.raft_warnings.take() {
             let reason = if warning.is_error {
                 Reason::Error
             } else {
@@ -92,9 +92,9 @@ impl Context {
     pub fn leader_eviction_reason(&self) -> Option<Reason> {
         if self.is_shutting_down {
             Some(Reason::Shutdown)
-        } else if self.admission.clock_ahead {
+        } else if self.admission.state.clock_ahead {
             Some(Reason::ClockSkew)
-        } else if self.admission.reject_writes {
+        } else if self.admission.state.reject_writes {
             Some(Reason::LowDiskSpace)
         } else {
             self.health.is_impaired().then_some(Reason::Unhealthy)

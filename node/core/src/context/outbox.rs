@@ -7,6 +7,7 @@ use raft::eraftpb::{Message, MessageType};
 use super::Context;
 use super::io::{Fatal, Lane, Output};
 use super::piggyback::Piggyback;
+use crate::consensus::warnings::RaftWarnings;
 use crate::ids::{GroupId, NodeId};
 use crate::meta_replica::Sends;
 use crate::partition::ReplyTo;
@@ -26,6 +27,8 @@ pub struct Outbox {
     /// The Raft frames that are being filled, by receiver.
     frames: BTreeMap<NodeId, RaftFrame>,
     pub piggyback: Piggyback,
+    /// The warnings of raft-rs, which become events.
+    pub raft_warnings: RaftWarnings,
     /// The cluster version that this reactor writes. It is recorded on the disk before any output
     /// uses it.
     pub version: u32,

@@ -55,7 +55,7 @@ impl Context {
             return None;
         };
         act(partition, group, self.now, &mut fx);
-        self.dirty.insert(id);
+        self.due.dirty.insert(id);
         Some(fx)
     }
 
@@ -73,7 +73,8 @@ impl Context {
         mut on_query: impl FnMut(&mut Context, RecordQuery),
     ) {
         for since in &fx.written {
-            self.background
+            self.admission
+                .background
                 .record_write(self.now.mono_us.saturating_sub(*since));
         }
         self.outbox.next_read = fx.next_read;
@@ -134,13 +135,13 @@ impl Context {
             return;
         }
         let bytes = self.config.tuning.flush_log_bytes / DEDUP_LIMIT_DIVISOR;
-        for (id, replica) in &mut self.replicas {
+        for (id, replica) in self.replicas.iter_mut() {
             let Replica { group, machine, .. } = replica;
             if let StateMachine::Partition(partition) = machine
                 && partition.is_serving()
                 && partition.propose_dedup_eviction(group, bytes, self.now)
             {
-                self.dirty.insert(*id);
+                self.due.dirty.insert(*id);
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 
 use super::Context;
 use super::io::{Fatal, Output};
@@ -165,6 +166,43 @@ impl Replica {
     }
 }
 
+/// The local replicas by group.
+#[derive(Debug, Default)]
+pub struct Replicas(BTreeMap<GroupId, Replica>);
+
+impl Deref for Replicas {
+    type Target = BTreeMap<GroupId, Replica>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Replicas {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+impl Replicas {
+    pub fn leads(&self, group: GroupId) -> bool {
+        let replica = self.get(&group);
+        replica.is_some_and(|replica| replica.group.is_leader())
+    }
+
+    /// The term and the partition, if the local replica is the serving leader.
+    pub fn leading(&self, id: GroupId) -> Option<(u64, &Partition)> {
+        let replica = self.get(&id)?;
+        let partition = replica.partition()?;
+        (replica.group.is_leader() && partition.is_serving())
+            .then(|| (replica.group.term(), partition))
+    }
+
+    pub fn log_bytes(&self) -> usize {
+        self.values().map(|r| r.group.log().bytes()).sum()
+    }
+}
+
 impl Context {
     pub fn add_replica(
         &mut self,
@@ -186,15 +224,15 @@ impl Context {
             self.config.seed ^ id.0.rotate_left(17),
             restarted,
             self.now,
-            &self.raft_warnings.logger(id),
+            &self.outbox.raft_warnings.logger(id),
         ) {
             Ok(group) => {
                 let mut added = Replica::new(group, machine);
                 added.leaders.restarted = restarted;
                 self.replicas.insert(id, added);
-                self.tick_sets.remove(id);
-                self.unreconciled.insert(id);
-                self.dirty.insert(id);
+                self.due.tick_sets.remove(id);
+                self.due.unreconciled.insert(id);
+                self.due.dirty.insert(id);
                 true
             }
             Err(error) => {
@@ -206,23 +244,6 @@ impl Context {
                 false
             }
         }
-    }
-
-    pub fn leads(&self, group: GroupId) -> bool {
-        let replica = self.replicas.get(&group);
-        replica.is_some_and(|replica| replica.group.is_leader())
-    }
-
-    /// The term and the partition, if the local replica is the serving leader.
-    pub fn leading(&self, id: GroupId) -> Option<(u64, &Partition)> {
-        let replica = self.replicas.get(&id)?;
-        let partition = replica.partition()?;
-        (replica.group.is_leader() && partition.is_serving())
-            .then(|| (replica.group.term(), partition))
-    }
-
-    pub fn log_bytes(&self) -> usize {
-        self.replicas.values().map(|r| r.group.log().bytes()).sum()
     }
 
     /// Calls `act` with the metadata replica, if there is one, and sends the messages that it adds.
@@ -237,7 +258,7 @@ impl Context {
             return;
         };
         act(metadata, group, &mut sends);
-        self.dirty.insert(GroupId::META);
+        self.due.dirty.insert(GroupId::META);
         self.send_all(sends);
     }
 
@@ -254,7 +275,7 @@ impl Context {
                 .best_successor(|node| self.health.standing(node))
             {
                 replica.leaders.transfer(&mut replica.group, to, reason);
-                self.dirty.insert(id);
+                self.due.dirty.insert(id);
             }
         }
     }
@@ -271,7 +292,7 @@ impl Context {
         } else {
             Standing::Healthy
         };
-        for (id, replica) in &mut self.replicas {
+        for (id, replica) in self.replicas.iter_mut() {
             let group = &mut replica.group;
             if !group.may_propose() {
                 continue;
@@ -290,7 +311,7 @@ impl Context {
                 to.filter(|to| group.node_of_replica(*to).map(standing) >= Some(least))
             {
                 replica.leaders.transfer(group, to, Some(Reason::Unhealthy));
-                self.dirty.insert(*id);
+                self.due.dirty.insert(*id);
             }
         }
     }
@@ -312,15 +333,15 @@ impl Context {
         let next = others.min_by_key(|it| (Reverse(standing(*it)), *it < group.replica, *it));
         if let Some(to) = next.filter(|_| group.may_propose()) {
             replica.leaders.transfer(group, to, Some(Reason::Unhealthy));
-            self.dirty.insert(id);
+            self.due.dirty.insert(id);
         }
     }
 
     /// Spares sole voters the election timeout. Those of partitions wait for the registration,
     /// because on an old copy of the disk they may only appear to be alone.
     pub fn elect_sole_voters(&mut self) {
-        for (id, replica) in &mut self.replicas {
-            let is_active = *id == GroupId::META || self.registered;
+        for (id, replica) in self.replicas.iter_mut() {
+            let is_active = *id == GroupId::META || self.registration.is_complete;
             if is_active && replica.group.voters() == [replica.group.replica.0] {
                 replica.group.campaign(self.now);
             }

@@ -106,7 +106,7 @@ impl Context {
         replica.refresh_definition(&self.view.state);
         let place = Place::of(replica);
         if std::mem::replace(&mut replica.place, place) != place {
-            self.tick_sets.put(id, place);
+            self.due.tick_sets.put(id, place);
         }
     }
 
@@ -116,7 +116,7 @@ impl Context {
     /// Describes the first difference.
     pub fn check_tick_sets(&self) -> Result<(), String> {
         let mut rebuilt = TickSets::default();
-        for (id, replica) in &self.replicas {
+        for (id, replica) in self.replicas.iter() {
             rebuilt.put(*id, Place::of(replica));
             if let Some(partition) = replica.partition()
                 && partition.definition().map(|it| &it.record)
@@ -126,7 +126,7 @@ impl Context {
             }
         }
         let [sets, rebuilt] =
-            [&self.tick_sets, &rebuilt].map(|it| (&it.led, &it.with_consumers, &it.intents));
+            [&self.due.tick_sets, &rebuilt].map(|it| (&it.led, &it.with_consumers, &it.intents));
         if sets == rebuilt {
             Ok(())
         } else {

@@ -13,6 +13,7 @@ use crate::meta::records::GroupRecord;
 use crate::meta::wire::{Change, FinishMove};
 use crate::meta_client::MetadataClient;
 use crate::mutants::{Mutant, active};
+use crate::time::Now;
 use crate::wire::quorum::ReplicaResponse;
 
 /// The maximum number of rounds that a reactor runs at once. Each holds one page.
@@ -55,8 +56,8 @@ impl Background {
         self.rounds.iter().any(Round::has_page_in_flight)
     }
 
-    pub fn is_handing_off(&self, cx: &Context) -> bool {
-        self.handoffs.values().any(|it| it.has_page_in_flight(cx))
+    pub fn is_handing_off(&self, now: Now) -> bool {
+        self.handoffs.values().any(|it| it.has_page_in_flight(now))
     }
 
     /// Starts a round at once where the epoch has changed or an administrator has asked for one.
@@ -125,7 +126,7 @@ impl Background {
     ) {
         let now_us = cx.now.mono_us;
         for round in self.rounds.extract_if(.., |round| round.is_done) {
-            let (group, is_filling) = (round.group.id, round.is_filling(cx));
+            let (group, is_filling) = (round.group.id, round.is_filling(&cx.config));
             if is_filling && round.is_complete {
                 let epoch = round.group.quorum_epoch();
                 let finish = Change::FinishMove(FinishMove { group, epoch });

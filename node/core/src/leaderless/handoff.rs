@@ -17,6 +17,7 @@ use crate::context::io::Lane;
 use crate::events::{Event, Kind, Reason};
 use crate::ids::{NodeId, RequestId};
 use crate::meta::records::GroupRecord;
+use crate::time::Now;
 use crate::wire::quorum::{CallId, ReplicaCall, ReplicaResponse, RowList};
 
 /// A handoff ends if a step takes longer than this, in µs. The next one starts over.
@@ -84,11 +85,11 @@ impl Handoff {
         if matches!(self.stage, Stage::Pause) {
             self.next_page(cx);
         }
-        matches!(self.stage, Stage::Pause) || self.has_page_in_flight(cx)
+        matches!(self.stage, Stage::Pause) || self.has_page_in_flight(cx.now)
     }
 
-    pub fn has_page_in_flight(&self, cx: &Context) -> bool {
-        !matches!(self.stage, Stage::Pause) && cx.now.mono_us < self.until_us
+    pub fn has_page_in_flight(&self, now: Now) -> bool {
+        !matches!(self.stage, Stage::Pause) && now.mono_us < self.until_us
     }
 
     fn ask(&mut self, cx: &mut Context, stage: Stage, nodes: Vec<NodeId>, request: &ReplicaCall) {
@@ -108,7 +109,7 @@ impl Handoff {
         let Some(start) = self.next.take().filter(|it| *it < self.group.end) else {
             if self.delivered > 0 {
                 let (kind, me) = (Kind::HintsDelivered, cx.config.node);
-                let event = event(cx, kind, Reason::Completed, &self.group, me);
+                let event = event(&cx.view, kind, Reason::Completed, &self.group, me);
                 let detail = Some(format!("items: {}", self.delivered));
                 cx.emit(Event { detail, ..event });
             }
@@ -119,7 +120,7 @@ impl Handoff {
             (self.stage, self.next) = (Stage::Pause, Some(start));
             return;
         }
-        let request = ReplicaCall::ScanHints(scan(cx, start, self.group.end.clone()));
+        let request = ReplicaCall::ScanHints(scan(&cx.config, start, self.group.end.clone()));
         self.ask(cx, Stage::Scan, vec![cx.config.node], &request);
     }
 

@@ -59,7 +59,7 @@ pub(crate) struct Leaderless {
 
 impl Leaderless {
     fn is_unused(&self, cx: &Context) -> bool {
-        !cx.registered || cx.view.leaderless.is_empty() && self.replicas.is_empty()
+        !cx.registration.is_complete || cx.view.leaderless.is_empty() && self.replicas.is_empty()
     }
 
     pub fn on_view(&mut self, cx: &Context) {
@@ -92,7 +92,7 @@ impl Leaderless {
 
     /// Whether a handoff has a page in flight.
     pub fn is_handing_off(&self, cx: &Context) -> bool {
-        self.background.is_handing_off(cx)
+        self.background.is_handing_off(cx.now)
     }
 
     /// Starts a client's request for which [`table_of`] has returned a table.
@@ -105,7 +105,7 @@ impl Leaderless {
     }
 
     pub fn on_request(&mut self, cx: &mut Context, from: NodeId, request: ReplicaRequest) {
-        self.shared.liveness.on_message(cx, from);
+        self.shared.liveness.on_message(cx.now, from);
         self.replicas.on_request(cx, from, request);
     }
 
@@ -117,7 +117,7 @@ impl Leaderless {
         response: ReplicaResponse,
     ) {
         let (shared, replicas) = (&mut self.shared, &self.replicas);
-        shared.liveness.on_message(cx, from);
+        shared.liveness.on_message(cx.now, from);
         let background = &mut self.background;
         if let Some(other) =
             background.on_response(cx, shared, replicas, meta_client, (from, response))

@@ -7,7 +7,9 @@ use crate::context::io::Lane;
 use crate::events::{Event, Kind, Reason};
 use crate::health::Standing;
 use crate::ids::{GroupId, NodeId};
+use crate::meta::View;
 use crate::meta::records::{GroupRecord, Member, NodeState};
+use crate::time::Now;
 use crate::wire::quorum::{CallId, ReplicaCall, ReplicaRequest};
 use crate::wire::{PeerMessage, Target};
 
@@ -43,8 +45,8 @@ pub fn call_on(
 }
 
 /// Returns an event about a partition and a node.
-pub fn event(cx: &Context, kind: Kind, reason: Reason, group: &GroupRecord, node: NodeId) -> Event {
-    let state = &cx.view.state;
+pub fn event(view: &View, kind: Kind, reason: Reason, group: &GroupRecord, node: NodeId) -> Event {
+    let state = &view.state;
     Event::new(kind, reason)
         .with_partition(state, group.group(), group.table)
         .with_node(state, node.0)
@@ -65,9 +67,9 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    pub fn on_message(&mut self, cx: &Context, from: NodeId) {
+    pub fn on_message(&mut self, now: Now, from: NodeId) {
         self.silent.remove(&from);
-        self.heard_us.insert(from, cx.now.mono_us);
+        self.heard_us.insert(from, now.mono_us);
     }
 
     pub fn on_silence(&mut self, node: NodeId) {

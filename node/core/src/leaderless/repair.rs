@@ -27,6 +27,7 @@ use super::peers::{call, event, nodes_of};
 use super::replica::{FANOUT, LocalReplica, expires_items};
 use crate::admission::background::Work;
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::context::io::{Fatal, Output};
 use crate::events::{Kind, Reason};
 use crate::ids::{NodeId, RequestId};
@@ -222,8 +223,8 @@ impl Round {
     }
 
     /// Whether the local replica is being filled, and is not a member yet.
-    pub fn is_filling(&self, cx: &Context) -> bool {
-        self.group.replica_on(cx.config.node).is_none()
+    pub fn is_filling(&self, config: &Config) -> bool {
+        self.group.replica_on(config.node).is_none()
     }
 
     fn source(&self, env: &Env) -> NodeId {
@@ -250,7 +251,8 @@ impl Round {
     fn bandwidth_pause_us(&self, cx: &Context) -> u64 {
         let (since_us, bytes) = self.fetched;
         let settings = cx.view.state.cluster.settings.as_ref();
-        let limited = settings.filter(|it| it.move_bytes_per_second > 0 && self.is_filling(cx));
+        let limited =
+            settings.filter(|it| it.move_bytes_per_second > 0 && self.is_filling(&cx.config));
         let sending_us = limited.map_or(0, |it| {
             bytes * 1_000_000 * u64::from(it.moves_per_node.max(2)) / it.move_bytes_per_second
         });
@@ -358,7 +360,7 @@ impl Round {
                 self.ask(env, Stage::Merge, me, ReplicaCall::Merge(RowList { rows }));
             }
             Stage::Merge => {
-                if !self.is_filling(env.cx) {
+                if !self.is_filling(&env.cx.config) {
                     env.shared.counts.repaired_rows += response.count;
                 }
                 self.end_page(env, None);
@@ -384,7 +386,11 @@ impl Round {
         };
         let scan = ScanRows {
             max_rows: 1,
-            ..scan(env.cx, self.group.start.clone(), self.group.end.clone())
+            ..scan(
+                &env.cx.config,
+                self.group.start.clone(),
+                self.group.end.clone(),
+            )
         };
         self.ask(env, Stage::Hints, node, ReplicaCall::ScanHints(scan));
     }
@@ -402,7 +408,7 @@ impl Round {
     fn on_promise(&mut self, env: &mut Env, response: &ReplicaResponse) {
         let (source, marks) = (self.source(env), response.watermarks.unwrap_or_default());
         // The source may have purged tombstones that this replica lacks, so no pull can repair it.
-        if marks.horizon > env.replica.state.pulled && !self.is_filling(env.cx) {
+        if marks.horizon > env.replica.state.pulled && !self.is_filling(&env.cx.config) {
             let why = format!(
                 "its replica of leaderless partition {} lacks writes that it had confirmed to \
                  node {source}",
@@ -478,7 +484,7 @@ impl Round {
         if let Some(span) = self.spans.front() {
             let own = ScanRows {
                 output: ScanOutput::Hashes as i32,
-                ..scan(env.cx, span.start.clone(), span.end.clone())
+                ..scan(&env.cx.config, span.start.clone(), span.end.clone())
             };
             let me = env.cx.config.node;
             self.ask(env, Stage::Own, me, ReplicaCall::Scan(own));
@@ -502,7 +508,7 @@ impl Round {
         if response.last.is_none() {
             return self.fetch(env);
         }
-        let mut digest = scan(env.cx, span.start, self.page_end.clone());
+        let mut digest = scan(&env.cx.config, span.start, self.page_end.clone());
         // An equal page must not end at a limit.
         (digest.max_rows, digest.max_bytes) = (2 * digest.max_rows, 2 * digest.max_bytes);
         digest.set_output(ScanOutput::Digest);
@@ -516,7 +522,11 @@ impl Round {
 
     fn fetch(&mut self, env: &mut Env) {
         let start = self.spans.front().map(|span| span.start.clone());
-        let mut unknown = scan(env.cx, start.unwrap_or_default(), self.page_end.clone());
+        let mut unknown = scan(
+            &env.cx.config,
+            start.unwrap_or_default(),
+            self.page_end.clone(),
+        );
         unknown.max_rows *= 2;
         unknown.known = std::mem::take(&mut self.known);
         unknown.set_output(ScanOutput::Unknown);
@@ -552,14 +562,14 @@ impl Round {
             }
             _ => return,
         };
-        let event = event(cx, kind, reason, &self.group, node);
+        let event = event(&cx.view, kind, reason, &self.group, node);
         cx.emit(event);
     }
 
     fn advance(&mut self, env: &mut Env) {
         self.report_pulls(env.cx);
         let all = |mark: fn(&Watermarks) -> u64| self.promises.iter().map(mark);
-        let marks = if self.is_filling(env.cx) {
+        let marks = if self.is_filling(&env.cx.config) {
             // The new replica has all that its sources had, and takes over their guarantees.
             Some(Watermarks {
                 clock: all(|it| it.clock).max().unwrap_or(0),
@@ -597,7 +607,7 @@ impl Round {
             tuning.leaderless.tombstone_ms * 1000 / SWEEPS_PER_RETENTION
         };
         let is_due = { self.memory.swept_at_us }.is_none_or(|at_us| now_us >= at_us + interval_us);
-        if !is_due || self.is_filling(env.cx) || now_us >= self.sweep_until_us {
+        if !is_due || self.is_filling(&env.cx.config) || now_us >= self.sweep_until_us {
             self.is_done = true;
             return;
         }
@@ -616,7 +626,10 @@ impl Round {
             return;
         };
         self.page_end = span.end.clone();
-        let (me, rows) = (env.cx.config.node, scan(env.cx, span.start, span.end));
+        let (me, rows) = (
+            env.cx.config.node,
+            scan(&env.cx.config, span.start, span.end),
+        );
         self.ask(env, Stage::Sweep, me, ReplicaCall::Sweep(rows));
     }
 }
@@ -624,16 +637,16 @@ impl Round {
 /// Whether a page of `work` may begin. The work of an under-replicated partition never waits,
 /// because its data is at risk.
 pub(super) fn may_begin_page(cx: &Context, work: Work, group: &GroupRecord) -> bool {
-    cx.background.admits(work) || needs_repair(&cx.view.state, group)
+    cx.admission.background.admits(work) || needs_repair(&cx.view.state, group)
 }
 
 /// A request for one page of background work.
-pub(super) fn scan(cx: &Context, start: Bytes, end: Bytes) -> ScanRows {
+pub(super) fn scan(config: &Config, start: Bytes, end: Bytes) -> ScanRows {
     ScanRows {
         start,
         end,
         max_rows: PAGE_ROWS,
-        max_bytes: cx.config.tuning.leaderless.page_bytes,
+        max_bytes: config.tuning.leaderless.page_bytes,
         ..ScanRows::default()
     }
 }

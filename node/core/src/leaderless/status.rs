@@ -123,7 +123,7 @@ impl Leaderless {
             ..NodeReport::default()
         });
         for report in pages.chain(hints) {
-            for to in meta_client.report_receivers(cx) {
+            for to in meta_client.report_receivers(&cx.view) {
                 let report = PeerMessage::NodeReport(report.clone());
                 cx.send(to, Target::Group(GroupId::META), Lane::Small, report);
             }

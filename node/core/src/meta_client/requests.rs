@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use super::MetadataClient;
 use crate::context::Context;
 use crate::context::io::{Fatal, Lane, MetaError, Output};
+use crate::context::outbox::Outbox;
 use crate::ids::{GroupId, NodeId, RequestId};
+use crate::meta::View;
 use crate::meta::wire::{Change, MetaRejection, MetaRequest, MetaResponse, Outcome, Register};
+use crate::time::Now;
 use crate::version::NEWEST;
 use crate::wire::{PeerMessage, Target};
 
@@ -69,10 +72,10 @@ impl MetadataClient {
         self.request(cx, Recipient::Regions(token), change, deadline_us);
     }
 
-    fn deliver(&mut self, cx: &mut Context, to: Recipient, result: Result<Outcome, MetaError>) {
+    fn deliver(&mut self, outbox: &mut Outbox, to: Recipient, result: Result<Outcome, MetaError>) {
         match to {
             Recipient::None => {}
-            Recipient::Runtime(token) => cx.outbox.push(Output::MetaResponse { token, result }),
+            Recipient::Runtime(token) => outbox.push(Output::MetaResponse { token, result }),
             Recipient::Regions(token) => self.region_outcomes.push_back((token, result)),
         }
     }
@@ -85,7 +88,7 @@ impl MetadataClient {
         deadline_us: u64,
     ) {
         if self.pending.len() >= META_PENDING_MAX {
-            return self.deliver(cx, recipient, Err(MetaError::Unavailable));
+            return self.deliver(&mut cx.outbox, recipient, Err(MetaError::Unavailable));
         }
         let bytes = change.encoded_len();
         if bytes > CHANGE_BYTES_MAX {
@@ -97,7 +100,7 @@ impl MetadataClient {
                 ),
                 ..Default::default()
             };
-            return self.deliver(cx, recipient, Ok(outcome));
+            return self.deliver(&mut cx.outbox, recipient, Ok(outcome));
         }
         let id = cx.request_id();
         let request = MetaRequest {
@@ -181,7 +184,7 @@ impl MetadataClient {
                 _ => {}
             }
         }
-        self.deliver(cx, done.recipient, Ok(reply.outcome));
+        self.deliver(&mut cx.outbox, done.recipient, Ok(reply.outcome));
     }
 
     /// Fails the requests whose deadline has passed, and resends those that are due.
@@ -201,7 +204,11 @@ impl MetadataClient {
             if matches!(pending.request.change, Some(Change::Register(_))) {
                 self.registering = false;
             }
-            self.deliver(cx, pending.recipient, Err(MetaError::Unavailable));
+            self.deliver(
+                &mut cx.outbox,
+                pending.recipient,
+                Err(MetaError::Unavailable),
+            );
         }
         let due: Vec<_> = self
             .pending
@@ -216,7 +223,7 @@ impl MetadataClient {
 
     /// Registers this start of the node, unless that is done or in progress.
     pub fn register(&mut self, cx: &mut Context) {
-        if !cx.registered
+        if !cx.registration.is_complete
             && !self.registering
             && (cx.view.state.is_loaded() || !cx.config.seeds.is_empty())
         {
@@ -247,7 +254,8 @@ impl MetadataClient {
         // stale, asking this node is pointless, even if it was the leader once.
         let is_stale = cx.config.reactor == 0 && !has_live_metadata_replica(cx);
         // Peers respond to the probes of a node only after its first registration.
-        let is_unreachable = |node: &NodeId| cx.registered && cx.health.unreachable.contains(node);
+        let is_unreachable =
+            |node: &NodeId| cx.registration.is_complete && cx.health.unreachable.contains(node);
         let may_respond = |node: &NodeId| (*node != me || !is_stale) && !is_unreachable(node);
         let hint = self.leader_hint.filter(may_respond);
         let rotation = match hint {
@@ -282,8 +290,8 @@ impl MetadataClient {
     }
 
     /// Records that the metadata has a leader now.
-    pub fn note_leader(&mut self, cx: &Context) {
-        self.leader_known_at_us = cx.now.mono_us;
+    pub fn note_leader(&mut self, now: Now) {
+        self.leader_known_at_us = now.mono_us;
     }
 
     /// Whether the metadata has had no known leader for `LEADER_LOST_US`.
@@ -299,17 +307,17 @@ impl MetadataClient {
 
     /// The nodes that get the reports about partitions: the metadata leader, or all candidates
     /// while it is in doubt.
-    pub fn report_receivers(&self, cx: &Context) -> BTreeSet<NodeId> {
-        match cx.view.meta_leader {
-            Some(leader) if !cx.view.is_meta_leader_silent => [leader].into(),
-            _ => self.leader_candidates(cx),
+    pub fn report_receivers(&self, view: &View) -> BTreeSet<NodeId> {
+        match view.meta_leader {
+            Some(leader) if !view.is_meta_leader_silent => [leader].into(),
+            _ => self.leader_candidates(view),
         }
     }
 
     /// The nodes that may lead the metadata. The hint is included because a leader that is not yet
     /// in the metadata group's record learns of that membership change only from its own report.
-    pub fn leader_candidates(&self, cx: &Context) -> BTreeSet<NodeId> {
-        let mut listeners = cx.view.meta_replicas();
+    pub fn leader_candidates(&self, view: &View) -> BTreeSet<NodeId> {
+        let mut listeners = view.meta_replicas();
         listeners.extend(self.leader_hint);
         listeners
     }

@@ -33,7 +33,7 @@ impl MetadataClient {
     pub fn on_events(&mut self, cx: &mut Context, from: NodeId, events: &MetaEvents) -> Received {
         if events.leader > 0 {
             self.leader_hint = Some(NodeId(events.leader));
-            self.note_leader(cx);
+            self.note_leader(cx.now);
         }
         if has_live_metadata_replica(cx) || cx.config.reactor != 0 {
             return Received::Ignored;

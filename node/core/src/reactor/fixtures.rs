@@ -52,7 +52,7 @@ pub fn config() -> Config {
 
 fn registered(now: Now) -> Reactor {
     let mut reactor = Reactor::start(config(), &MemoryStore::default(), &[], now).unwrap();
-    reactor.cx.registered = true;
+    reactor.cx.registration.is_complete = true;
     reactor
 }
 

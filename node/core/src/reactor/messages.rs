@@ -137,7 +137,7 @@ impl Reactor {
             return;
         }
         if forward.floor > 0 {
-            self.cx.floors.note(forward.id, forward.floor);
+            self.cx.admission.floors.note(forward.id, forward.floor);
         }
         let to = ReplyTo {
             node: from,
@@ -151,8 +151,8 @@ impl Reactor {
             .get(&group)
             .is_some_and(|r| r.partition().is_some());
         // A damaged follower may hold wrong rows. A damaged leader has no better successor.
-        let is_distrusted = self.cx.health.damage.is_some() && !self.cx.leads(group);
-        if !known || !self.cx.registered || is_distrusted {
+        let is_distrusted = self.cx.health.damage.is_some() && !self.cx.replicas.leads(group);
+        if !known || !self.cx.registration.is_complete || is_distrusted {
             let reply = ForwardResponse {
                 id: forward.id,
                 group: group.0,

@@ -30,7 +30,7 @@ impl Reactor {
         {
             replica.group.wake(self.cx.ticks);
         }
-        self.cx.tick_sets.awake.insert(id);
+        self.cx.due.tick_sets.awake.insert(id);
         self.evaluate_writes(id);
         while let Some(replica) = self.cx.replicas.get_mut(&id) {
             let Some(work) = replica.group.ready(self.cx.log.next_number()) else {
@@ -89,7 +89,7 @@ impl Reactor {
         }
         self.apply_effects(id, fx);
         if again {
-            self.cx.dirty.insert(id);
+            self.cx.due.dirty.insert(id);
         }
     }
 
@@ -237,7 +237,7 @@ impl Reactor {
             self.lifecycle
                 .on_splits_applied(&mut self.cx, id, split_children);
             self.reporter.sizes.forget(id);
-            if self.cx.leads(id) {
+            if self.cx.replicas.leads(id) {
                 self.reporter
                     .report_group(&mut self.cx, &self.snapshots, &self.meta_client, id);
             }
@@ -264,7 +264,7 @@ impl Reactor {
         };
         self.cx.outbox.push(Output::Fatal(fatal));
         self.cx.replicas.remove(&id);
-        self.cx.tick_sets.remove(id);
+        self.cx.due.tick_sets.remove(id);
         if let Some(delegate) = self.cx.view.read_delegate(id) {
             delegate.close();
         }
@@ -283,7 +283,7 @@ impl Reactor {
             };
             let messages = replica.group.persisted(number);
             self.send_raft(id, messages);
-            self.cx.dirty.insert(id);
+            self.cx.due.dirty.insert(id);
         }
         for child in self.lifecycle.take_due_children(number) {
             if self.cx.owns(child.state.group()) {
@@ -292,7 +292,10 @@ impl Reactor {
                 self.cx.outbox.push(Output::SplitInit(Box::new(child)));
             }
         }
-        if self.lifecycle.finish_destroying(&mut self.cx, number) {
+        if self
+            .lifecycle
+            .finish_destroying(&mut self.cx.outbox, number)
+        {
             self.reapply_view();
         }
     }
@@ -345,7 +348,7 @@ mod tests {
             replica.machine = StateMachine::Metadata(Box::new(metadata));
         }
         replica.group.propose(Bytes::from_static(data)).unwrap();
-        reactor.cx.dirty.insert(id);
+        reactor.cx.due.dirty.insert(id);
         reactor.step([], now);
         let outputs = reactor.step([Input::Appended(2)], now).into_iter();
         outputs

@@ -32,7 +32,10 @@ impl Reactor {
     /// Whether a global index may lack writes to the partitions of `table` that this reactor leads.
     pub fn has_index_lag(&self, table: u64) -> bool {
         let mut groups = self.cx.view.state.groups_of(table);
-        groups.any(|group| self.changefeed.has_index_lag(&self.cx, group.group()))
+        groups.any(|group| {
+            self.changefeed
+                .has_index_lag(&self.cx.replicas, group.group())
+        })
     }
 
     /// The current metadata view.
@@ -43,12 +46,12 @@ impl Reactor {
     /// Whether this start of the node is registered in the metadata. Its partition replicas are
     /// active only then.
     pub fn is_ready(&self) -> bool {
-        self.cx.registered
+        self.cx.registration.is_complete
     }
 
     /// Counts the local partition replicas: (all, leaders, replicas without a leader).
     pub fn replica_counts(&self) -> (u64, u64, u64) {
-        let (replicas, sets) = (&self.cx.replicas, &self.cx.tick_sets);
+        let (replicas, sets) = (&self.cx.replicas, &self.cx.due.tick_sets);
         let led = sets.led.len();
         // A quiesced group has a leader.
         let awake = sets.awake.iter().filter(|id| **id != GroupId::META);
@@ -132,15 +135,16 @@ impl Reactor {
             let revision = cx.view.revision();
             return Err(format!("the view of revision {revision} has wrong indexes"));
         }
-        let is_missed =
-            |id: &GroupId| !self.lifecycle.is_reconciled(cx, *id) && !cx.unreconciled.contains(id);
-        if cx.registered
+        let is_missed = |id: &GroupId| {
+            !self.lifecycle.is_reconciled(cx, *id) && !cx.due.unreconciled.contains(id)
+        };
+        if cx.registration.is_complete
             && let Some(id) = self.lifecycle.all_groups(cx).into_iter().find(is_missed)
         {
             return Err(format!("no view would reconcile the replica of group {id}"));
         }
         // Before its first step, a reactor has not driven its groups.
-        if cx.dirty.is_empty() {
+        if cx.due.dirty.is_empty() {
             cx.check_tick_sets()?;
         }
         Ok(())
@@ -198,7 +202,7 @@ impl Reactor {
 
     /// The percentage of time that each kind of background work may currently use.
     pub fn background_share_percent(&self) -> u32 {
-        self.cx.background.share_percent()
+        self.cx.admission.background.share_percent()
     }
 
     /// How much of its time a kind of background work is using now, in percent. See

@@ -32,10 +32,10 @@ impl Reactor {
         self.cx.now = now;
         self.cx.steps += 1;
         self.charge_background();
-        self.lifecycle.release_queued_ranges(&mut self.cx);
+        self.lifecycle.release_queued_ranges(&self.cx.config);
         if !std::mem::replace(&mut self.has_replayed, true) {
             // Apply the entries that are known to be committed before handling any input.
-            while let Some(group) = self.cx.dirty.pop_first() {
+            while let Some(group) = self.cx.due.dirty.pop_first() {
                 self.drive(group);
             }
         }
@@ -55,13 +55,13 @@ impl Reactor {
                 self.on_peer_message(self.cx.config.node, kind);
             } else if let Some((token, result)) = self.meta_client.region_outcomes.pop_front() {
                 self.regions.on_outcome(&mut self.cx, token, result);
-            } else if let Some(group) = self.cx.dirty.pop_first() {
+            } else if let Some(group) = self.cx.due.dirty.pop_first() {
                 self.drive(group);
             } else {
                 break;
             }
         }
-        self.leaderless.replicas.end_step(&mut self.cx);
+        self.leaderless.replicas.end_step(&mut self.cx.log);
         self.cx.outbox.send_raft_frames(now);
         self.cx.use_relays();
         combine_writes(&mut self.cx.outbox.outputs);
@@ -95,7 +95,7 @@ impl Reactor {
                 .map(|(id, _)| *id);
             if let Some(target) = target {
                 replica.group.transfer_leader(target);
-                self.cx.dirty.insert(group);
+                self.cx.due.dirty.insert(group);
             }
         }
     }
@@ -137,13 +137,15 @@ impl Reactor {
                 self.leaderless.replicas.on_read(&mut self.cx, id, result);
             }
             Input::Read { id, group, result } => {
-                meter_read_result(&self.cx, group, &result);
+                meter_read_result(&self.cx.view, group, &result);
                 self.with_partition(group, |partition, group, now, fx| {
                     partition.on_read(group, id, result, now, fx)
                 });
             }
             Input::Flushed(number) => {
-                self.leaderless.replicas.on_flushed(&mut self.cx, number);
+                self.leaderless
+                    .replicas
+                    .on_flushed(&mut self.cx.log, number);
                 if let Some(applied) = self.flush.on_flushed(&mut self.cx, &self.snapshots, number)
                     && self.lifecycle.splits_flushed(&applied)
                 {
@@ -179,28 +181,34 @@ impl Reactor {
             }
             Input::Suspects(suspects) => self.cx.gateway.suspects = suspects,
             Input::RejectWrites(reject) => {
-                self.cx.admission.reject_writes = reject;
+                self.cx.admission.state.reject_writes = reject;
                 let (first_us, now_us) = (
                     self.cx.config.tuning.low_space_backoff_us,
                     self.cx.now.mono_us,
                 );
-                self.cx.low_space_backoff.note(reject, first_us, now_us);
+                self.cx
+                    .admission
+                    .low_space_backoff
+                    .note(reject, first_us, now_us);
                 if reject {
                     self.snapshots.reject_learners(&mut self.cx);
                     self.cx.transfer_all_leaders();
                 }
             }
             Input::DiskGrew => {
-                self.cx.low_space_backoff.forget();
-                self.cx.full_disk_backoff.forget();
+                self.cx.admission.low_space_backoff.forget();
+                self.cx.admission.full_disk_backoff.forget();
             }
             Input::RejectEntries(reject) => {
-                self.cx.admission.reject_entries = reject;
+                self.cx.admission.state.reject_entries = reject;
                 let (first_us, now_us) = (
                     self.cx.config.tuning.low_space_backoff_us,
                     self.cx.now.mono_us,
                 );
-                self.cx.full_disk_backoff.note(reject, first_us, now_us);
+                self.cx
+                    .admission
+                    .full_disk_backoff
+                    .note(reject, first_us, now_us);
                 if reject {
                     self.snapshots.reject_learners(&mut self.cx);
                 }

@@ -37,10 +37,10 @@ impl Reactor {
         tick_groups(&mut self.cx);
         // Transfer leadership only occasionally for low disk space. If all disks are full, it would
         // otherwise circulate forever.
-        let is_full = self.cx.admission.reject_writes
+        let is_full = self.cx.admission.state.reject_writes
             && self.cx.ticks.is_multiple_of(LOW_SPACE_TRANSFER_TICKS);
         self.cx.compare_clocks();
-        if self.cx.admission.clock_ahead || self.cx.is_shutting_down || is_full {
+        if self.cx.admission.state.clock_ahead || self.cx.is_shutting_down || is_full {
             self.cx.transfer_all_leaders();
         } else if self.cx.health.is_impaired() || self.cx.health.has_lagging_engine {
             self.cx.transfer_leaders_to_healthy_nodes();
@@ -95,7 +95,7 @@ impl Reactor {
         if self.cx.config.reactor == 0 {
             expire_metadata_state(&mut self.cx);
             if has_live_metadata_replica(&self.cx) {
-                self.meta_client.note_leader(&self.cx);
+                self.meta_client.note_leader(self.cx.now);
                 self.meta_client.stop_watch();
                 run_control_loops(&mut self.cx);
             } else {
@@ -107,7 +107,7 @@ impl Reactor {
             self.meta_client.register(&mut self.cx);
         }
         report_pending_tables(&mut self.cx, &self.meta_client);
-        if self.reporter.follow_meta_leader(&self.cx) || self.cx.ticks % REPORT_TICKS == 1 {
+        if self.reporter.follow_meta_leader(&self.cx.view) || self.cx.ticks % REPORT_TICKS == 1 {
             self.lifecycle.expire_replica_tombstones(&mut self.cx);
             let marks = self.rollback.to_report(&self.cx);
             self.reporter
@@ -120,9 +120,10 @@ impl Reactor {
         let busy = Work::ALL.map(|work| self.background_busy_percent(work));
         let now_us = self.cx.now.mono_us;
         self.cx
+            .admission
             .background
             .advance(now_us, |work| busy[work as usize]);
-        self.snapshots.pause_moves(&self.cx);
+        self.snapshots.pause_moves(&self.cx.admission);
     }
 
     /// Adjusts the share of background work. `delay_us` is how late this tick is.
@@ -140,6 +141,7 @@ impl Reactor {
             self.served_reads.0
         };
         self.cx
+            .admission
             .background
             .tick(delay_us, guaranteed, has_served_reads);
     }
@@ -182,12 +184,12 @@ mod tests {
     #[test]
     fn a_tick_measures_the_pressure_of_the_engine() {
         let mut reactor = fixtures::sole_leader_of(5..6);
-        reactor.cx.engine_pressure = Pressure::FULL;
+        reactor.cx.admission.engine_pressure = Pressure::FULL;
         reactor.cx.config.health.on_engine_backlog(EngineBacklog {
             level0_depth: 26,
             ..EngineBacklog::default()
         });
         reactor.on_tick();
-        assert_eq!(reactor.cx.engine_pressure, Pressure(50));
+        assert_eq!(reactor.cx.admission.engine_pressure, Pressure(50));
     }
 }

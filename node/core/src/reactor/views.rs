@@ -63,16 +63,16 @@ impl Reactor {
             self.cx.counts.next_records += u64::from(view.state.cluster.changed_by > 0);
         }
         let changes = view.changes_since(&self.cx.view);
-        let was_registered = self.cx.registered;
+        let was_registered = self.cx.registration.is_complete;
         self.cx.view = view.clone();
         let me = self.cx.config.node;
         if let Some(node) = view.node(me) {
             let now_registered = (node.incarnation, node.nonce)
                 == (self.cx.config.incarnation, self.cx.config.nonce);
-            if now_registered && !self.cx.registered {
-                self.cx.registered = true;
+            if now_registered && !self.cx.registration.is_complete {
+                self.cx.registration.is_complete = true;
                 self.cx.elect_sole_voters();
-                self.cx.dirty.extend(self.cx.replicas.keys().copied());
+                self.cx.due.dirty.extend(self.cx.replicas.keys().copied());
             }
             if node.state() == NodeState::Removed {
                 self.cx.outbox.push(Output::Fatal(Fatal::Removed(format!(
@@ -82,10 +82,10 @@ impl Reactor {
         }
         // What was recovered from the disk is in no set yet.
         if !was_registered {
-            self.cx.unreconciled = self.lifecycle.all_groups(&self.cx);
+            self.cx.due.unreconciled = self.lifecycle.all_groups(&self.cx);
         }
         let changed = changes.groups.iter().map(|id| GroupId(*id));
-        self.cx.unreconciled.extend(changed);
+        self.cx.due.unreconciled.extend(changed);
         self.lifecycle.reconcile(&mut self.cx, &mut self.snapshots);
         self.update_tick_sets(&changes);
         self.cx.gateway.on_view(&view);
@@ -101,15 +101,15 @@ impl Reactor {
         let cx = &mut self.cx;
         // A read delegate comes and goes with its group's record.
         let changed = changes.groups.iter().map(|id| GroupId(*id));
-        let led = changed.filter(|id| cx.tick_sets.led.contains_key(id));
-        cx.tick_sets.led_changes.extend(led);
+        let led = changed.filter(|id| cx.due.tick_sets.led.contains_key(id));
+        cx.due.tick_sets.led_changes.extend(led);
         if changes.tables.is_empty() || active(Mutant::IdlePartitionMissesDefinition) {
             return;
         }
         let tables = changes.tables.iter();
         let recorded = tables.flat_map(|table| cx.view.state.groups.ids_of(*table));
         // The others include the replicas without a record, such as the child of a recent split.
-        let others = cx.unreconciled.iter().copied();
+        let others = cx.due.unreconciled.iter().copied();
         for id in recorded.map(GroupId).chain(others).collect::<Vec<_>>() {
             cx.update_tick_sets(id);
         }

@@ -93,7 +93,7 @@ impl ConflictLog {
         };
         self.paid_at_us = self.paid_at_us.max(now_us) + cost_us(write.encoded_len() as u64);
         let request = Request {
-            token: next_token(cx),
+            token: next_token(&mut cx.outbox),
             caller: caller(),
             operation: Operation::Write(write),
             deadline_us: now_us + RESPONSE_TIMEOUT_US,

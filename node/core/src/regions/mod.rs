@@ -58,7 +58,9 @@ use self::wire::{Failure, Request, Response};
 use crate::api;
 use crate::api::regions::ReplicaChange;
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::context::io::{MetaError, Output};
+use crate::context::outbox::Outbox;
 use crate::ids::GroupId;
 use crate::meta::regions::{RegionChange, RegionMark, RegionReport, SeeMark};
 use crate::meta::wire::{Outcome, TableName};
@@ -103,7 +105,7 @@ impl Replicator {
             self.resolver
                 .round(cx, &self.sender, meta_client, self.volume_bytes);
         }
-        if !cx.leads(GroupId::META) {
+        if !cx.replicas.leads(GroupId::META) {
             self.leader = None;
         } else if is_round {
             self.leader.get_or_insert_default().round(cx, meta_client);
@@ -183,7 +185,7 @@ impl Replicator {
             }
         });
         if let Err(failure) = result {
-            respond(cx, token, Response::Failure(failure));
+            respond(&mut cx.outbox, token, Response::Failure(failure));
         }
     }
 
@@ -254,14 +256,14 @@ impl Replicator {
 }
 
 /// Returns a number that no other read or request of this module has.
-fn next_token(cx: &mut Context) -> u64 {
-    cx.outbox.next_read += 1;
-    cx.outbox.next_read
+fn next_token(outbox: &mut Outbox) -> u64 {
+    outbox.next_read += 1;
+    outbox.next_read
 }
 
 /// Sends a request to a peer, and returns its token.
 fn send(cx: &mut Context, region: &str, request: Request) -> u64 {
-    let token = next_token(cx);
+    let token = next_token(&mut cx.outbox);
     let history = cx.view.state.regions.history_for(region);
     cx.outbox.push(Output::RegionRequest {
         token,
@@ -271,9 +273,9 @@ fn send(cx: &mut Context, region: &str, request: Request) -> u64 {
     token
 }
 
-fn respond(cx: &mut Context, token: u64, response: Response) {
+fn respond(outbox: &mut Outbox, token: u64, response: Response) {
     let payload = wire::encode_response(response);
-    cx.outbox.push(Output::RegionResponse { token, payload });
+    outbox.push(Output::RegionResponse { token, payload });
 }
 
 /// Returns the caller of this module's requests through the gateway.
@@ -286,11 +288,11 @@ fn caller() -> api::Caller {
 
 /// The memory for the requests of one peer in one reactor, in bytes.
 fn peer_bytes_max(cx: &Context) -> usize {
-    memory_bytes_max(cx) / cx.view.state.regions.peers.len().max(1)
+    memory_bytes_max(&cx.config) / cx.view.state.regions.peers.len().max(1)
 }
 
 /// The memory for the requests of all peers in one reactor, in bytes. The requests to each peer
 /// have half as much. Neither is shared with index updates, whose backlog would throttle clients.
-fn memory_bytes_max(cx: &Context) -> usize {
-    cx.config.admission.changefeed_bytes_max(cx.config.reactors)
+fn memory_bytes_max(config: &Config) -> usize {
+    config.admission.changefeed_bytes_max(config.reactors)
 }

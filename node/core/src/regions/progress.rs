@@ -54,8 +54,10 @@ impl Resolver {
     ) {
         let mut previous = std::mem::take(&mut self.partitions);
         let mut reports = Vec::new();
-        for group in cx.tick_sets.with_consumers.clone() {
-            let (Some(led), Some((_, partition))) = (led(cx, group), cx.leading(group)) else {
+        for group in cx.due.tick_sets.with_consumers.clone() {
+            let (Some(led), Some((_, partition))) =
+                (led(&cx.replicas, group), cx.replicas.leading(group))
+            else {
                 continue;
             };
             let mut resolution = previous.remove(&group).unwrap_or_default();
@@ -79,7 +81,7 @@ impl Resolver {
                 }
                 || horizon > 0 && led.global.has_peers();
             let is_due = has_news || cx.now.mono_us >= due_us;
-            if is_due && !cx.admission.clock_ahead {
+            if is_due && !cx.admission.state.clock_ahead {
                 resolution.proposed_at_us = cx.now.mono_us;
                 let update = ConsumerUpdate {
                     regions: Some(update),
@@ -94,11 +96,11 @@ impl Resolver {
         // A node that leads nothing still holds replicas, so it reports its volume.
         let empty = (reports.is_empty() && cx.config.reactor == 0).then_some(&[][..]);
         for partitions in reports.chunks(REPORT_PARTITIONS_MAX).chain(empty) {
-            for to in meta_client.report_receivers(cx) {
+            for to in meta_client.report_receivers(&cx.view) {
                 let report = PeerMessage::RegionReport(RegionReport {
                     node: cx.config.node.0,
                     volume_bytes,
-                    low_space: cx.admission.reject_writes,
+                    low_space: cx.admission.state.reject_writes,
                     partitions: partitions.to_vec(),
                 });
                 cx.send(to, Target::Group(GroupId::META), Lane::Small, report);

@@ -20,6 +20,7 @@ use crate::api::{
 };
 use crate::context::Context;
 use crate::context::io::Request;
+use crate::context::outbox::Outbox;
 use crate::gateway::Requester;
 use crate::meta::state::table_end;
 use crate::partition::replicated::Findings;
@@ -97,7 +98,11 @@ impl Receiver {
         while let Some((&number, request)) = self.requests.first_key_value()
             && request.deadline_us <= cx.now.mono_us
         {
-            self.finish(cx, number, Response::Failure(Failure::refusal()));
+            self.finish(
+                &mut cx.outbox,
+                number,
+                Response::Failure(Failure::refusal()),
+            );
         }
         for queue in &mut self.queues {
             queue.retain(|(number, _)| self.requests.contains_key(number));
@@ -120,7 +125,7 @@ impl Receiver {
         if memory.bytes() >= peer_bytes_max(cx) {
             return Err(Failure::busy());
         }
-        let number = next_token(cx);
+        let number = next_token(&mut cx.outbox);
         let request = Incoming {
             token,
             region,
@@ -232,9 +237,9 @@ impl Receiver {
                     let counts = self.counts.entry(request.region.clone()).or_default();
                     counts.matched_items += items;
                 }
-                self.finish(cx, number, Response::Done(0));
+                self.finish(&mut cx.outbox, number, Response::Done(0));
             }
-            None => self.finish(cx, number, Response::Differs(true)),
+            None => self.finish(&mut cx.outbox, number, Response::Differs(true)),
         }
     }
 
@@ -266,7 +271,7 @@ impl Receiver {
             let Some(deadline_us) = self.requests.get(&step.0).map(|r| r.deadline_us) else {
                 continue;
             };
-            let token = next_token(cx);
+            let token = next_token(&mut cx.outbox);
             let request = Request {
                 token,
                 caller: caller(),
@@ -312,7 +317,7 @@ impl Receiver {
             }
             (_, Err(error @ (Error::Validation(_) | Error::TableNotFound(_)))) => {
                 let failure = Failure::new(error.to_string());
-                self.finish(cx, number, Response::Failure(failure));
+                self.finish(&mut cx.outbox, number, Response::Failure(failure));
             }
             _ => self.retries.push(step),
         }
@@ -333,7 +338,7 @@ impl Receiver {
         self.conflicts.record(cx, request.table, row, findings);
         request.left -= 1;
         if request.left == 0 {
-            self.finish(cx, number, Response::Done(0));
+            self.finish(&mut cx.outbox, number, Response::Done(0));
         }
     }
 
@@ -343,15 +348,15 @@ impl Receiver {
             cx.report_undecodable(request.table, error);
         }
         self.finish(
-            cx,
+            &mut cx.outbox,
             number,
             Response::Failure(Failure::new(error.to_string())),
         );
     }
 
-    fn finish(&mut self, cx: &mut Context, number: u64, response: Response) {
+    fn finish(&mut self, outbox: &mut Outbox, number: u64, response: Response) {
         if let Some(request) = self.requests.remove(&number) {
-            respond(cx, request.token, response);
+            respond(outbox, request.token, response);
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::api::leaderless::Unsupported;
 use crate::api::regions::ReplicaChange;
 use crate::context::Context;
 use crate::context::io::Output;
+use crate::context::outbox::Outbox;
 use crate::meta::MetaState;
 use crate::meta::records::{Index, Table, TableState};
 use crate::meta::regions::{
@@ -67,7 +68,7 @@ impl ReplicaChanges {
         let state = cx.view.state.clone();
         let Some(table) = state.table_named(&name.account, &name.name) else {
             let failure = Failure::rejected(MetaRejection::NotFound, &name.name);
-            return fail(cx, token, failure);
+            return fail(&mut cx.outbox, token, failure);
         };
         let deletes = matches!(change, ReplicaChange::Delete(_));
         let planned = match change {
@@ -85,7 +86,7 @@ impl ReplicaChanges {
         };
         let change = match planned {
             Ok(change) => change,
-            Err(failure) => return fail(cx, token, failure),
+            Err(failure) => return fail(&mut cx.outbox, token, failure),
         };
         for replica in table.replicas().into_iter().take(change.checks) {
             let check = Request::CheckPeer(change.merge.member.region.clone());
@@ -137,7 +138,9 @@ impl ReplicaChanges {
                     RegionChange::MergeMember(change.merge),
                 );
             }
-            Err(failure) if failure.rejection() != MetaRejection::None => fail(cx, token, failure),
+            Err(failure) if failure.rejection() != MetaRejection::None => {
+                fail(&mut cx.outbox, token, failure)
+            }
             other => {
                 let cause = other.err().unwrap_or_else(Failure::unexpected).message;
                 let message = format!(
@@ -145,7 +148,7 @@ impl ReplicaChanges {
                      reachable, or remove it by force if it is lost."
                 );
                 let failure = Failure::rejected(MetaRejection::FailedPrecondition, message);
-                fail(cx, token, failure);
+                fail(&mut cx.outbox, token, failure);
             }
         }
     }
@@ -156,13 +159,13 @@ fn commit(cx: &mut Context, meta_client: &mut MetadataClient, token: u64, change
     meta_client.request_change(cx, Some(token), change.into(), deadline_us);
 }
 
-fn fail(cx: &mut Context, token: u64, failure: Failure) {
+fn fail(outbox: &mut Outbox, token: u64, failure: Failure) {
     let result = Ok(Outcome {
         rejection: failure.rejection,
         message: failure.message,
         ..Default::default()
     });
-    cx.outbox.push(Output::MetaResponse { token, result });
+    outbox.push(Output::MetaResponse { token, result });
 }
 
 fn check_creation(

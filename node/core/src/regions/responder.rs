@@ -74,7 +74,10 @@ impl Responder {
             return Err(Failure::busy());
         }
         let change = change_of(cx, &region, &request)?;
-        let (number, deadline_us) = (next_token(cx), cx.now.mono_us + RESPONSE_TIMEOUT_US);
+        let (number, deadline_us) = (
+            next_token(&mut cx.outbox),
+            cx.now.mono_us + RESPONSE_TIMEOUT_US,
+        );
         let pending = Pending {
             token,
             region,
@@ -111,7 +114,7 @@ impl Responder {
                 return self.respond_to_ready(cx);
             }
         };
-        respond(cx, pending.token, response);
+        respond(&mut cx.outbox, pending.token, response);
         self.pending.remove(&number);
     }
 
@@ -121,7 +124,7 @@ impl Responder {
             let is_ready = pending.barrier.is_some_and(|at| at <= cx.view.revision());
             if is_ready {
                 let response = read(cx, pending).unwrap_or_else(Response::Failure);
-                respond(cx, pending.token, response);
+                respond(&mut cx.outbox, pending.token, response);
             }
             !is_ready
         });
@@ -132,7 +135,11 @@ impl Responder {
             && entry.get().deadline_us <= cx.now.mono_us
         {
             let failure = Failure::new(MetaError::Unavailable.to_string());
-            respond(cx, entry.remove().token, Response::Failure(failure));
+            respond(
+                &mut cx.outbox,
+                entry.remove().token,
+                Response::Failure(failure),
+            );
         }
     }
 }

@@ -18,13 +18,16 @@ use crate::admission::{Charge, Usage};
 use crate::api::regions::Replicate;
 use crate::api::{self, Action, Operation, Write};
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::context::io::{self, Output};
+use crate::context::replicas::Replicas;
 use crate::gateway::Requester;
 use crate::ids::GroupId;
 use crate::meta::records::Table;
 use crate::meta::regions::GlobalTable;
 use crate::partition::ReadResult;
 use crate::partition::command::ReplicaState;
+use crate::time::Now;
 
 /// The minimum time between the starts of a feed's overlapping batches, in µs.
 const BATCH_INTERVAL_US: u64 = 20_000;
@@ -118,20 +121,22 @@ struct Budget {
 }
 
 impl Budget {
-    fn window_bytes(&self, cx: &Context) -> usize {
-        (WINDOW_PAGES_MIN + self.extra_pages) * cx.config.tuning.regions.page_bytes as usize
+    fn window_bytes(&self, config: &Config) -> usize {
+        (WINDOW_PAGES_MIN + self.extra_pages) * config.tuning.regions.page_bytes as usize
     }
 
-    fn is_full(&self, cx: &Context) -> bool {
-        self.used.bytes() >= self.window_bytes(cx).min(memory_bytes_max(cx) / 2)
+    fn is_full(&self, config: &Config) -> bool {
+        self.used.bytes() >= self.window_bytes(config).min(memory_bytes_max(config) / 2)
     }
 
     /// Adjusts the window after a request. One that is mostly unused says nothing about the link.
-    fn adapt(&mut self, cx: &Context, is_success: bool) {
-        let window_bytes = self.window_bytes(cx);
+    fn adapt(&mut self, config: &Config, is_success: bool) {
+        let window_bytes = self.window_bytes(config);
         if !is_success {
             self.extra_pages /= 2;
-        } else if 2 * self.used.bytes() >= window_bytes && window_bytes < memory_bytes_max(cx) / 2 {
+        } else if 2 * self.used.bytes() >= window_bytes
+            && window_bytes < memory_bytes_max(config) / 2
+        {
             self.extra_pages += 1;
         }
     }
@@ -158,8 +163,8 @@ pub(super) struct Led<'a> {
     pub global: &'a GlobalTable,
 }
 
-pub(super) fn led(cx: &Context, group: GroupId) -> Option<Led<'_>> {
-    let (term, partition) = cx.leading(group)?;
+pub(super) fn led(replicas: &Replicas, group: GroupId) -> Option<Led<'_>> {
+    let (term, partition) = replicas.leading(group)?;
     let table = &partition.definition()?.record;
     Some(Led {
         term,
@@ -196,8 +201,10 @@ impl Sender {
         if cx.view.state.regions.compare_interval_ms > 0 {
             tuning.compare_interval_ms = cx.view.state.regions.compare_interval_ms;
         }
-        for &group in &cx.tick_sets.with_consumers {
-            let Some(led) = led(cx, group) else { continue };
+        for &group in &cx.due.tick_sets.with_consumers {
+            let Some(led) = led(&cx.replicas, group) else {
+                continue;
+            };
             let to_peers = led.global.peers().flat_map(|peer| {
                 [Job::Feed, Job::Scan, Job::Compare].map(|job| (job, peer.id, &peer.region[..]))
             });
@@ -249,7 +256,7 @@ impl Sender {
     /// Starts the tasks that wait for memory in the order of their arrival, as far as there is any.
     fn resume_waiting(&mut self, cx: &mut Context) {
         while let Some(id) = (self.budgets.values_mut())
-            .filter(|budget| !budget.is_full(cx))
+            .filter(|budget| !budget.is_full(&cx.config))
             .find_map(|budget| budget.waiting.pop_front())
         {
             if let Some(task) = self.tasks.get_mut(&id) {
@@ -267,7 +274,7 @@ impl Sender {
         else {
             return;
         };
-        let Some(led) = led(cx, id.group).filter(|led| led.term == task.term) else {
+        let Some(led) = led(&cx.replicas, id.group).filter(|led| led.term == task.term) else {
             return;
         };
         // After a failure, a single row finds out whether the peer is back.
@@ -279,11 +286,11 @@ impl Sender {
             return;
         };
         let is_background = id.job != Job::Feed;
-        if is_background && !cx.background.admits(Work::RegionScan) {
+        if is_background && !cx.admission.background.admits(Work::RegionScan) {
             return;
         }
         let budget = self.budgets.entry(task.region.clone()).or_default();
-        if budget.is_full(cx) {
+        if budget.is_full(&cx.config) {
             task.is_waiting = true;
             return budget.waiting.push_back(id);
         }
@@ -292,7 +299,7 @@ impl Sender {
             _ => page_bytes,
         };
         let horizon = led.state.regions.as_ref().map_or(0, |r| r.horizon);
-        let read = next_token(cx);
+        let read = next_token(&mut cx.outbox);
         (task.reading, task.read_at_us) = (Some((read, horizon)), now_us);
         if is_background && task.failures == 0 {
             self.scanning.insert(id);
@@ -315,7 +322,7 @@ impl Sender {
         if let Some(task) = self.tasks.get_mut(&id)
             && let Some((_, horizon)) = task.reading.take_if(|(id, _)| *id == read)
         {
-            let led = led(cx, id.group).filter(|led| led.term == task.term);
+            let led = led(&cx.replicas, id.group).filter(|led| led.term == task.term);
             let plan = match (led, &result) {
                 (Some(led), ReadResult::Response(api::Response::Rows(rows)))
                     if id.job != Job::Feed || !rows.rows.is_empty() =>
@@ -332,7 +339,7 @@ impl Sender {
             };
             match plan {
                 Some((table, plan)) => self.execute(cx, id, read, table, plan),
-                None => self.fail(cx, id),
+                None => self.fail(cx.now, id),
             }
         }
         self.resume_waiting(cx);
@@ -370,7 +377,7 @@ impl Sender {
         }
         let mut is_rejected = false;
         for row in plan.purges {
-            let (token, bytes) = (next_token(cx), 2 * row.len());
+            let (token, bytes) = (next_token(&mut cx.outbox), 2 * row.len());
             let request = purge_request(token, table, row, cx.now.mono_us);
             match cx.start_request(Requester::Regions, request, None) {
                 Some(_) => is_rejected = true,
@@ -415,7 +422,7 @@ impl Sender {
     fn land(&mut self, cx: &mut Context, flight: Flight, is_success: bool) {
         let task = self.tasks.get(&flight.task);
         if let Some(budget) = task.and_then(|task| self.budgets.get_mut(&task.region)) {
-            budget.adapt(cx, is_success);
+            budget.adapt(&cx.config, is_success);
         }
         drop(flight.memory);
         self.resume_waiting(cx);
@@ -431,7 +438,7 @@ impl Sender {
             return;
         };
         if !is_success {
-            return self.fail(cx, id);
+            return self.fail(cx.now, id);
         }
         batch.left -= 1;
         while task.batches.front().is_some_and(|batch| batch.left == 0)
@@ -451,13 +458,13 @@ impl Sender {
     }
 
     /// Abandons a task's batches. It continues from its last position after a back-off.
-    fn fail(&mut self, cx: &Context, id: TaskId) {
+    fn fail(&mut self, now: Now, id: TaskId) {
         self.scanning.remove(&id);
         if let Some(task) = self.tasks.get_mut(&id) {
             task.batches.clear();
             task.reading = None;
             let pause_us = (PAUSE_US << task.failures.min(8)).min(PAUSE_MAX_US);
-            task.not_before_us = cx.now.mono_us + pause_us;
+            task.not_before_us = now.mono_us + pause_us;
             task.failures = task.failures.saturating_add(1);
         }
     }
@@ -516,7 +523,7 @@ mod tests {
             member: 1,
         };
         let task = Task {
-            term: led(cx, group).unwrap().term,
+            term: led(&cx.replicas, group).unwrap().term,
             reading: Some((7, 0)),
             ..Default::default()
         };

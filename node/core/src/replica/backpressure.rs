@@ -14,11 +14,11 @@ fn raise_floors(cx: &mut Context) {
     if !cx.config.admission.has_many_large_outcomes() {
         return;
     }
-    for (id, Replica { group, machine, .. }) in &mut cx.replicas {
+    for (id, Replica { group, machine, .. }) in cx.replicas.iter_mut() {
         if let StateMachine::Partition(partition) = machine
-            && partition.propose_floors(group, &cx.floors)
+            && partition.propose_floors(group, &cx.admission.floors)
         {
-            cx.dirty.insert(*id);
+            cx.due.dirty.insert(*id);
         }
     }
 }
@@ -30,7 +30,7 @@ pub fn tick_backpressure(cx: &mut Context) {
         return;
     }
     let mut leaders = Vec::new();
-    for (id, Replica { group, machine, .. }) in &mut cx.replicas {
+    for (id, Replica { group, machine, .. }) in cx.replicas.iter_mut() {
         let StateMachine::Partition(partition) = machine else {
             continue;
         };
@@ -40,11 +40,11 @@ pub fn tick_backpressure(cx: &mut Context) {
         if !group.is_leader() {
             leaders.extend(group.leader().map(|(_, node)| (*id, node)));
         } else if partition.propose_early_dedup_eviction(group, cx.now) {
-            cx.dirty.insert(*id);
+            cx.due.dirty.insert(*id);
         }
     }
     // A follower that rejects entries applies nothing, so its memory can neither grow nor shrink.
-    if cx.admission.reject_entries || cx.engine_pressure.rejects_entries() {
+    if cx.admission.state.reject_entries || cx.admission.engine_pressure.rejects_entries() {
         return;
     }
     for (id, leader) in leaders {
@@ -55,13 +55,13 @@ pub fn tick_backpressure(cx: &mut Context) {
 
 /// Handles a follower's backpressure at the leader.
 pub fn on_backpressure(cx: &mut Context, id: GroupId) {
-    let floors = std::mem::take(&mut cx.floors);
+    let floors = std::mem::take(&mut cx.admission.floors);
     cx.propose(id, |partition, group, now| {
         partition.on_backpressure(now);
         partition.propose_floors(group, &floors);
         partition.propose_early_dedup_eviction(group, now);
     });
-    cx.floors = floors;
+    cx.admission.floors = floors;
 }
 
 #[cfg(test)]
@@ -123,7 +123,7 @@ mod tests {
             (40 << 20, true, 0),
         ] {
             let mut cx = follower(bytes);
-            cx.admission.reject_entries = is_disk_full;
+            cx.admission.state.reject_entries = is_disk_full;
             tick_backpressure(&mut cx);
             let is_backpressure = |output: &&Output| matches!(output, Output::Send { to: LEADER, frame, .. } if kind_name(frame) == "backpressure");
             let outputs = &cx.outbox.outputs;

@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 
 use super::snapshot::Snapshots;
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::context::io::Output;
 use crate::context::replicas::Replica;
 use crate::ids::{GroupId, ReplicaId};
@@ -101,7 +102,12 @@ impl FlushPolicy {
         // Count only new bytes, because another flush would not free the entries that are retained
         // for other replicas. Before the first flush, the recovered entries count too.
         let appended_bytes = match self.number {
-            0 => *self.recovered.get_or_insert_with(|| cx.log_bytes()) + cx.log.unflushed_bytes,
+            0 => {
+                *self
+                    .recovered
+                    .get_or_insert_with(|| cx.replicas.log_bytes())
+                    + cx.log.unflushed_bytes
+            }
             _ => cx.log.unflushed_bytes,
         };
         let is_wanted =
@@ -112,7 +118,7 @@ impl FlushPolicy {
             .admission
             .unflushed_log_bytes_max(cx.config.reactors);
         let is_full = appended_bytes >= (limit * scale).min(log_bytes_max)
-            || engine_bytes >= engine_limit(cx) * scale;
+            || engine_bytes >= engine_limit(&cx.config) * scale;
         if !is_wanted && !due && !is_full {
             return;
         }
@@ -176,8 +182,8 @@ fn applied_indexes(cx: &Context) -> AppliedIndexes {
 }
 
 /// The bytes after which this node flushes the smallest write buffers.
-fn engine_limit(cx: &Context) -> usize {
-    FLUSH_ENGINE_BYTES - (cx.config.node.0 % 3) as usize * FLUSH_STAGGER_BYTES
+fn engine_limit(config: &Config) -> usize {
+    FLUSH_ENGINE_BYTES - (config.node.0 % 3) as usize * FLUSH_STAGGER_BYTES
 }
 
 /// Truncates a log up to the index that is durable in the engine, but retains the entries that
@@ -212,7 +218,7 @@ pub fn truncate(cx: &mut Context, snapshots: &Snapshots, id: GroupId, durable: u
 /// few replicas need a snapshot.
 fn enforce_log_limit(cx: &mut Context, durable: &[(GroupId, u64)]) {
     let limit_bytes = LOGS_MAX * cx.config.tuning.flush_log_bytes;
-    let mut bytes = cx.log_bytes();
+    let mut bytes = cx.replicas.log_bytes();
     if bytes <= limit_bytes {
         return;
     }
@@ -339,12 +345,12 @@ mod tests {
     fn does_not_repeat_flush_that_frees_nothing() {
         let mut reactor = start();
         add(&mut reactor, 1, 200, true);
-        assert!(reactor.cx.log_bytes() > LIMIT && flushes(&mut reactor));
+        assert!(reactor.cx.replicas.log_bytes() > LIMIT && flushes(&mut reactor));
         reactor
             .flush
             .on_flushed(&mut reactor.cx, &reactor.snapshots, 1);
         assert!(
-            reactor.cx.log_bytes() > LIMIT,
+            reactor.cx.replicas.log_bytes() > LIMIT,
             "retained for the unreachable learner"
         );
         assert!(!flushes(&mut reactor));
@@ -462,9 +468,9 @@ mod tests {
     fn follower_retains_few_large_entries() {
         let mut reactor = start();
         add(&mut reactor, 1, 60, false);
-        assert!(reactor.cx.log_bytes() < LIMIT / 2);
+        assert!(reactor.cx.replicas.log_bytes() < LIMIT / 2);
         truncate(&mut reactor.cx, &reactor.snapshots, GroupId(1), 60);
-        assert!((1..=LIMIT / 32).contains(&reactor.cx.log_bytes()));
+        assert!((1..=LIMIT / 32).contains(&reactor.cx.replicas.log_bytes()));
     }
 
     #[test]
@@ -475,10 +481,10 @@ mod tests {
         }
         add(&mut reactor, 10, 40, false);
         let limit_bytes = 4 * LIMIT;
-        assert!(reactor.cx.log_bytes() > limit_bytes);
+        assert!(reactor.cx.replicas.log_bytes() > limit_bytes);
         let durable: Vec<(GroupId, u64)> = (1..=10).map(|group| (GroupId(group), 40)).collect();
         enforce_log_limit(&mut reactor.cx, &durable);
-        assert!(reactor.cx.log_bytes() <= limit_bytes);
+        assert!(reactor.cx.replicas.log_bytes() <= limit_bytes);
         let cut: Vec<u64> = (1..=10)
             .filter(|group| base(&reactor, *group) > 1)
             .collect();
@@ -513,7 +519,7 @@ mod tests {
     #[test]
     fn idle_partition_expires_dedup_entries() {
         let mut reactor = start();
-        reactor.cx.registered = true;
+        reactor.cx.registration.is_complete = true;
         add(&mut reactor, 1, 2, true);
         let dedup_entry = DedupEntry {
             id: RequestId {
@@ -565,7 +571,7 @@ mod tests {
         let mut frame = RaftFrame::new(0);
         frame.push(GroupId(1), 0, 0, &message);
         let frame = frame.finish(version::FIRST);
-        reactor.cx.registered = true;
+        reactor.cx.registration.is_complete = true;
         reactor.step([Input::Frame(NodeId(2), frame.clone())], NOW);
         let log = reactor.cx.replicas[&GroupId(1)].group.log();
         let entries = log.entries(3, 4, None, GetEntriesContext::empty(false));

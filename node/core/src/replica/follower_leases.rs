@@ -63,7 +63,7 @@ impl FollowerLeases {
         let hot_requests = f64::from(cx.config.tuning.hot_requests);
         let threshold = hot_requests / HOT_DIVISOR * (SAMPLE_TICKS * TICK_US) as f64 / 1e6;
         let known = std::mem::take(&mut self.candidates);
-        for (id, replica) in &cx.replicas {
+        for (id, replica) in cx.replicas.iter() {
             let delegate = cx.view.read_delegate(*id);
             let strong_reads = delegate.map_or(0, |delegate| delegate.take_strong_reads());
             if strong_reads as f64 >= threshold && !replica.group.is_leader() {
@@ -88,8 +88,9 @@ impl FollowerLeases {
         let index = replica.group.last_index();
         let is_still = std::mem::replace(&mut candidate.index, index) == index;
         // Writes wait for the holder of a lease.
-        let may_delay =
-            cx.is_shutting_down || cx.health.is_impaired() || cx.engine_pressure >= Pressure::FULL;
+        let may_delay = cx.is_shutting_down
+            || cx.health.is_impaired()
+            || cx.admission.engine_pressure >= Pressure::FULL;
         let is_wanted = candidate.busy_samples == BUSY_SAMPLES_MIN && is_still && !may_delay;
         // A read that meets an intent must query the transaction record, which only a leader does.
         if !is_wanted || replica.partition()?.has_intents() {

@@ -17,6 +17,7 @@ use super::lifecycle::Lifecycle;
 use crate::consensus::Tick;
 use crate::context::Context;
 use crate::context::io::{Lane, Output};
+use crate::context::outbox::Outbox;
 use crate::context::replicas::Replica;
 use crate::ids::{GroupId, NodeId};
 use crate::wire::{Heartbeat, HeartbeatFrame, Heartbeats};
@@ -25,15 +26,15 @@ use crate::wire::{Heartbeat, HeartbeatFrame, Heartbeats};
 const HEARTBEATS_PER_FRAME: usize = 5000;
 
 pub fn tick_groups(cx: &mut Context) {
-    let (tick, is_registered) = (current_tick(cx), cx.registered);
-    let awake = std::mem::take(&mut cx.tick_sets.awake);
+    let (tick, is_registered) = (current_tick(cx), cx.registration.is_complete);
+    let awake = std::mem::take(&mut cx.due.tick_sets.awake);
     let mut heartbeats: BTreeMap<NodeId, Vec<Heartbeat>> = BTreeMap::new();
     let mut visit = |id: GroupId, replica: &mut Replica| {
         if (is_registered || id == GroupId::META) && replica.tick(tick) {
-            cx.dirty.insert(id);
+            cx.due.dirty.insert(id);
         }
         if !replica.group.is_quiesced() {
-            cx.tick_sets.awake.insert(id);
+            cx.due.tick_sets.awake.insert(id);
         } else if tick.is_heartbeat() && replica.group.is_leader() {
             for (to, heartbeat) in replica.group.heartbeats() {
                 heartbeats.entry(to).or_default().push(heartbeat);
@@ -41,7 +42,7 @@ pub fn tick_groups(cx: &mut Context) {
         }
     };
     if tick.is_heartbeat() {
-        for (id, replica) in &mut cx.replicas {
+        for (id, replica) in cx.replicas.iter_mut() {
             visit(*id, replica);
         }
     } else {
@@ -66,7 +67,7 @@ fn send_heartbeats(cx: &mut Context, heartbeats: BTreeMap<NodeId, Vec<Heartbeat>
         for part in heartbeats.chunks(HEARTBEATS_PER_FRAME) {
             let mut frame = HeartbeatFrame::new(cx.now.wall_ms, cx.now.mono_us, 0);
             part.iter().for_each(|heartbeat| frame.push(heartbeat));
-            send_heartbeat_frame(cx, to, frame);
+            send_heartbeat_frame(&mut cx.outbox, to, frame);
         }
     }
 }
@@ -81,7 +82,7 @@ pub fn on_heartbeats(cx: &mut Context, lifecycle: &mut Lifecycle, from: NodeId, 
     let (now, tick) = (cx.now, current_tick(cx));
     let mut responses = HeartbeatFrame::new(now.wall_ms, 0, sent_at);
     for heartbeat in heartbeats {
-        let is_active = cx.is_active(heartbeat.group);
+        let is_active = cx.registration.is_active(heartbeat.group);
         let replica = cx.replicas.get_mut(&heartbeat.group).filter(|_| is_active);
         let taken = replica.and_then(|replica| {
             let is_idle = sent_at > 0 && replica.is_idle();
@@ -94,7 +95,7 @@ pub fn on_heartbeats(cx: &mut Context, lifecycle: &mut Lifecycle, from: NodeId, 
                     .handle_heartbeat(&heartbeat, sent_at, is_idle, tick),
             };
             if !replica.group.is_quiesced() {
-                cx.tick_sets.awake.insert(heartbeat.group);
+                cx.due.tick_sets.awake.insert(heartbeat.group);
             }
             is_taken.then(|| replica.needs_publish(now))
         });
@@ -110,15 +111,15 @@ pub fn on_heartbeats(cx: &mut Context, lifecycle: &mut Lifecycle, from: NodeId, 
             responses.push(&heartbeat.response());
         }
     }
-    send_heartbeat_frame(cx, from, responses);
+    send_heartbeat_frame(&mut cx.outbox, from, responses);
 }
 
-fn send_heartbeat_frame(cx: &mut Context, to: NodeId, frame: HeartbeatFrame) {
+fn send_heartbeat_frame(outbox: &mut Outbox, to: NodeId, frame: HeartbeatFrame) {
     if !frame.is_empty() {
-        cx.outbox.push(Output::Send {
+        outbox.push(Output::Send {
             to,
             lane: Lane::Small,
-            frame: frame.finish(cx.outbox.version),
+            frame: frame.finish(outbox.version),
         });
     }
 }

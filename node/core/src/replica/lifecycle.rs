@@ -9,7 +9,9 @@ use super::snapshot::Snapshots;
 use super::split::SplitState;
 use crate::consensus::GroupLog;
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::context::io::Output;
+use crate::context::outbox::Outbox;
 use crate::context::replicas::StateMachine;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
@@ -78,7 +80,7 @@ impl Lifecycle {
         let replica = ReplicaId(message.message.to);
         let past = cx.view.group(GroupId::META).is_some_and(|group| {
             let me = cx.config.node;
-            cx.registered
+            cx.registration.is_complete
                 && group.replica_on(me).or_else(|| group.target_replica_on(me)) != Some(replica)
         });
         !past
@@ -100,7 +102,7 @@ impl Lifecycle {
             ..Default::default()
         };
         // Delete the data of an earlier replica before this one receives any.
-        self.delete_leftover_state(cx, group);
+        self.delete_leftover_state(&mut cx.outbox, group);
         let unclaimed = self.unclaimed_logs.remove(&replica);
         let restarted = unclaimed.is_some();
         let log = match unclaimed {
@@ -134,7 +136,7 @@ impl Lifecycle {
         let Some(replica) = cx.replicas.remove(&id) else {
             return;
         };
-        cx.tick_sets.remove(id);
+        cx.due.tick_sets.remove(id);
         let mut batch = Batch::default();
         // An uninitialized replica has no range.
         if replica.state().applied_index > 0 {
@@ -154,7 +156,7 @@ impl Lifecycle {
             });
         }
         let write = if !is_metadata && replica.state().member_version == 0 {
-            self.tombstone_replica(cx, replica_id)
+            self.tombstone_replica(cx.now, replica_id)
         } else {
             LogWrite {
                 replica: replica_id,
@@ -171,14 +173,14 @@ impl Lifecycle {
         }
         snapshots.receivers.forget(id, &mut cx.outbox.outputs);
         snapshots.senders.forget_moved_bytes(id);
-        cx.dirty.remove(&id);
+        cx.due.dirty.remove(&id);
     }
 
     /// Deletes the data of the replicas whose logs were durably removed by the appends up to this
     /// number. Returns whether the view must be applied again, because it may have placed a new
     /// replica of such a group on this node in the meantime.
     #[must_use]
-    pub fn finish_destroying(&mut self, cx: &mut Context, append: u64) -> bool {
+    pub fn finish_destroying(&mut self, outbox: &mut Outbox, append: u64) -> bool {
         let done: Vec<GroupId> = self
             .destroying
             .iter()
@@ -187,7 +189,7 @@ impl Lifecycle {
             .collect();
         for id in &done {
             if let Some((_, replica, batch)) = self.destroying.remove(id) {
-                cx.outbox.push(Output::Write(batch));
+                outbox.push(Output::Write(batch));
                 self.queue_range_release(replica);
             }
         }
@@ -195,7 +197,7 @@ impl Lifecycle {
     }
 
     /// Deletes what an interrupted removal left in the engine.
-    pub(super) fn delete_leftover_state(&mut self, cx: &mut Context, id: GroupId) {
+    pub(super) fn delete_leftover_state(&mut self, outbox: &mut Outbox, id: GroupId) {
         let Some(state) = self.leftover_states.remove(&id) else {
             return;
         };
@@ -209,15 +211,15 @@ impl Lifecycle {
             ColumnFamily::State,
             replica_key(id, ReplicaId(state.replica)),
         );
-        cx.outbox.push(Output::Write(batch));
+        outbox.push(Output::Write(batch));
         self.queue_range_release(ReplicaId(state.replica));
     }
 
     /// Marks a replica as no longer wanted, so that it is never created again. Returns the log
     /// write that makes the tombstone durable.
     #[must_use]
-    pub(super) fn tombstone_replica(&mut self, cx: &Context, replica: ReplicaId) -> LogWrite {
-        self.replica_tombstones.insert(replica, cx.now.mono_us);
+    pub(super) fn tombstone_replica(&mut self, now: Now, replica: ReplicaId) -> LogWrite {
+        self.replica_tombstones.insert(replica, now.mono_us);
         LogWrite {
             replica,
             reset: Some(CANCELLED),
@@ -247,9 +249,9 @@ impl Lifecycle {
     }
 
     /// Releases the ranges queued by the previous step, whose outputs have now been executed.
-    pub fn release_queued_ranges(&mut self, cx: &mut Context) {
+    pub fn release_queued_ranges(&mut self, config: &Config) {
         for replica in std::mem::take(&mut self.splitting.releases) {
-            cx.config.reservations.release(replica);
+            config.reservations.release(replica);
         }
     }
 

@@ -16,7 +16,7 @@ use crate::wire::TransferLeader;
 pub fn drive_members(cx: &mut Context) {
     let view = cx.view.clone();
     for id in &view.moving {
-        if cx.leads(*id) {
+        if cx.replicas.leads(*id) {
             drive_group_members(cx, *id);
         }
     }
@@ -25,7 +25,7 @@ pub fn drive_members(cx: &mut Context) {
 /// Takes a group's next step, if it is moving. Call this whenever the group has been driven, so
 /// that a step follows the previous one without waiting for a tick.
 pub fn continue_move(cx: &mut Context, id: GroupId) {
-    if !cx.view.moving.is_empty() && cx.leads(id) {
+    if !cx.view.moving.is_empty() && cx.replicas.leads(id) {
         drive_group_members(cx, id);
     }
 }
@@ -93,7 +93,7 @@ fn drive_group_members(cx: &mut Context, id: GroupId) {
     }
     // A step without any effect must not drive the group again, or it would repeat forever.
     if group.has_ready() || group.is_transferring_leader() {
-        cx.dirty.insert(id);
+        cx.due.dirty.insert(id);
     }
 }
 
@@ -125,7 +125,7 @@ pub fn on_transfer_request(cx: &mut Context, snapshots: &Snapshots, transfer: &T
     if may {
         cx.counts.load_leader_transfers += 1;
         replica.leaders.transfer(&mut replica.group, to, reason);
-        cx.dirty.insert(id);
+        cx.due.dirty.insert(id);
     }
 }
 

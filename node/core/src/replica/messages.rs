@@ -23,14 +23,14 @@ impl Lifecycle {
     /// Passes a message to its Raft group, which is then dirty.
     pub fn on_raft(&mut self, cx: &mut Context, from: NodeId, mut message: RaftMessage) {
         let id = message.group;
-        if !cx.is_active(id) {
+        if !cx.registration.is_active(id) {
             cx.counts.votes_held += u64::from(is_vote(message.message.get_msg_type()));
             return;
         }
         if !cx.replicas.contains_key(&id) && !self.create_metadata_replica(cx, &message) {
             return self.buffer_early_vote(cx, from, message);
         }
-        let is_full = cx.rejects_entries_of(id);
+        let is_full = cx.admission.rejects_entries_of(id);
         let Some(replica) = cx.replicas.get_mut(&id) else {
             return;
         };
@@ -51,7 +51,7 @@ impl Lifecycle {
             );
             // Registration rejects an old copy of a disk, but a message from the metadata leader
             // may arrive before that response. Both must lead to the same error.
-            let fatal = if cx.registered {
+            let fatal = if cx.registration.is_complete {
                 Fatal::Inconsistent(why)
             } else {
                 Fatal::DiskRolledBack(format!("{why}: it is an old copy"))
@@ -84,7 +84,7 @@ impl Lifecycle {
         {
             partition.start_leader_wait(cx.now);
         }
-        cx.dirty.insert(id);
+        cx.due.dirty.insert(id);
     }
 
     /// Buffers a vote request for a replica that does not exist yet, because it may be created

@@ -6,6 +6,7 @@ use raft::eraftpb::HardState;
 
 use crate::consensus::GroupLog;
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::context::io::{Lane, Output};
 use crate::context::replicas::{Replica, StateMachine};
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -107,16 +108,16 @@ pub(super) fn start_metadata_replica(
         log,
         locations,
         restarted,
-        metadata_machine(cx, replica, state),
+        metadata_machine(&cx.config, replica, state),
     );
 }
 
 pub(super) fn metadata_machine(
-    cx: &Context,
+    config: &Config,
     replica: ReplicaState,
     state: MetaState,
 ) -> StateMachine {
-    let metadata = Metadata::new(replica, state).with_page_bytes(cx.config.tuning.meta_page_bytes);
+    let metadata = Metadata::new(replica, state).with_page_bytes(config.tuning.meta_page_bytes);
     StateMachine::Metadata(Box::new(metadata))
 }
 

@@ -11,6 +11,7 @@ use crate::context::Context;
 use crate::context::io::{Fatal, Output};
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::GroupRecord;
+use crate::time::Now;
 use crate::wire::reactor_of;
 
 /// For this long after startup, log replay may still re-create split children, in µs. This is far
@@ -51,9 +52,9 @@ impl Lifecycle {
     /// view. The groups for which that has to wait stay in the set.
     pub fn reconcile(&mut self, cx: &mut Context, snapshots: &mut Snapshots) {
         let view = cx.view.clone();
-        let mut ids = std::mem::take(&mut cx.unreconciled);
+        let mut ids = std::mem::take(&mut cx.due.unreconciled);
         self.destroy_removed_replicas(cx, snapshots, &ids);
-        if cx.registered {
+        if cx.registration.is_complete {
             self.drop_unclaimed_logs(cx);
         }
         for group in ids.iter().filter_map(|id| view.group(*id)) {
@@ -70,7 +71,7 @@ impl Lifecycle {
             // Until this start is registered, the view may be older than one that an earlier start
             // has seen. A replica that was destroyed with its group would then be created again,
             // under an id that has already voted.
-            if cx.registered {
+            if cx.registration.is_complete {
                 self.create_assigned_replica(cx, group, replica);
             }
         }
@@ -89,13 +90,13 @@ impl Lifecycle {
             })
             .collect();
         for id in gone {
-            self.delete_leftover_state(cx, id);
+            self.delete_leftover_state(&mut cx.outbox, id);
             if !self.is_needed_for_split_replay(id) {
                 self.destroy_replica(cx, snapshots, id);
             }
         }
         ids.retain(|id| !self.is_reconciled(cx, *id));
-        cx.unreconciled = ids;
+        cx.due.unreconciled = ids;
     }
 
     /// Destroys the replicas among `ids` that were removed from their groups.
@@ -105,7 +106,7 @@ impl Lifecycle {
         snapshots: &mut Snapshots,
         ids: &BTreeSet<GroupId>,
     ) {
-        if !cx.registered {
+        if !cx.registration.is_complete {
             return;
         }
         let view = cx.view.clone();
@@ -141,7 +142,7 @@ impl Lifecycle {
             .map(|(id, _)| *id)
             .collect();
         for id in leftover_states {
-            self.delete_leftover_state(cx, id);
+            self.delete_leftover_state(&mut cx.outbox, id);
         }
         for id in removed {
             if self.is_needed_for_split_replay(id) {
@@ -165,33 +166,33 @@ impl Lifecycle {
             // therefore left to `destroy_removed_replicas`, which waits until those splits are
             // durable in the engine.
             let was_split_off = log.base.0 > 0;
-            let comes_back = group.is_none() && was_split_off && self.is_replaying(cx);
+            let comes_back = group.is_none() && was_split_off && self.is_replaying(cx.now);
             (!is_own && !comes_back).then_some((*replica, group.is_none() && !was_split_off))
         });
         for (replica, is_left) in foreign.collect::<Vec<_>>() {
             self.unclaimed_logs.remove(&replica);
             if is_left {
                 // Every reactor does this, which is harmless.
-                let write = self.tombstone_replica(cx, replica);
+                let write = self.tombstone_replica(cx.now, replica);
                 cx.log.push(write);
             }
         }
     }
 
     /// Whether the replay of parents' logs may still re-create split children.
-    fn is_replaying(&self, cx: &Context) -> bool {
-        cx.now.mono_us < self.started_us + REPLAY_US
+    fn is_replaying(&self, now: Now) -> bool {
+        now.mono_us < self.started_us + REPLAY_US
     }
 
-    fn awaits_split_replay(&self, cx: &Context) -> bool {
-        self.is_replaying(cx) && self.unclaimed_logs.values().any(|log| log.base.0 > 0)
+    fn awaits_split_replay(&self, now: Now) -> bool {
+        self.is_replaying(now) && self.unclaimed_logs.values().any(|log| log.base.0 > 0)
     }
 
     /// Returns whether the replay of splits has ended for replicas whose creation had to wait for
     /// it. The view must then be applied again.
     #[must_use]
     pub fn end_deferral(&mut self, cx: &Context) -> bool {
-        let has_ended = self.has_deferred_replicas && !self.awaits_split_replay(cx);
+        let has_ended = self.has_deferred_replicas && !self.awaits_split_replay(cx.now);
         self.has_deferred_replicas &= !has_ended;
         has_ended
     }
@@ -221,7 +222,7 @@ impl Lifecycle {
         }
         // Replay may re-create an older replica of the group. That replica must replay its own
         // splits before it is replaced.
-        if self.awaits_split_replay(cx) {
+        if self.awaits_split_replay(cx.now) {
             self.has_deferred_replicas = true;
             return;
         }
@@ -272,7 +273,7 @@ mod tests {
             state.cluster.next_group = next_group;
             reactor.on_view(Arc::new(reactor.cx.view.next(state.clone(), None)));
             assert!(reactor.cx.replicas.keys().map(|id| &id.0).eq(left));
-            assert_eq!(reactor.cx.unreconciled.len(), left.len() - 1);
+            assert_eq!(reactor.cx.due.unreconciled.len(), left.len() - 1);
             assert_eq!(reactor.check_incremental_state(), Ok(()));
         }
     }

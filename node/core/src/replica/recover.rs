@@ -173,7 +173,7 @@ fn resume(
         .collect();
     let machine = if id == GroupId::META {
         let metadata = read_metadata(store, &state)?;
-        metadata_machine(cx, state, metadata)
+        metadata_machine(&cx.config, state, metadata)
     } else {
         let partition = Partition::new(KeptRows::read(store, &state)?.with(state));
         StateMachine::Partition(Box::new(partition))

@@ -9,10 +9,12 @@ use bytes::Bytes;
 use super::Reporter;
 use crate::api::{Operation, Response};
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::context::tick_sets::poll_ticks;
 use crate::heat::{LoadDistribution, Rates};
 use crate::ids::GroupId;
 use crate::lease_read::ReadDelegate;
+use crate::meta::View;
 use crate::meta::wire::Heat;
 use crate::meta_client::MetadataClient;
 use crate::partition::ReadResult;
@@ -78,7 +80,7 @@ impl Reporter {
         meta_client: &MetadataClient,
     ) {
         let now = cx.now.mono_us;
-        let sampling_threshold = sampling_threshold(cx);
+        let sampling_threshold = sampling_threshold(&cx.config);
         let mut grown = Vec::new();
         let mut led = std::mem::take(&mut self.heats.led);
         let idle_ticks = IDLE_TICKS.max(poll_ticks(led.len()));
@@ -123,8 +125,8 @@ impl Reporter {
             bytes_per_second: rates.bytes,
             ..Default::default()
         };
-        if rates.cost() >= sampling_threshold(cx) {
-            let shape = shape_of(cx, id).unwrap_or_default();
+        if rates.cost() >= sampling_threshold(&cx.config) {
+            let shape = shape_of(&cx.view, id).unwrap_or_default();
             heat.split_key = shape
                 .split_key
                 .filter(|_| led.is_steady)
@@ -165,20 +167,20 @@ pub fn meter(cx: &Context, group: GroupId, forward: &Forward) {
 }
 
 /// Records the bytes returned by a read, which was counted when it arrived.
-pub fn meter_read_result(cx: &Context, group: GroupId, result: &ReadResult) {
+pub fn meter_read_result(view: &View, group: GroupId, result: &ReadResult) {
     let bytes = match result {
         ReadResult::Response(Response::Get(got)) => got.item.as_ref().map_or(0, |item| item.len()),
         ReadResult::Response(Response::Page(paged)) => paged.bytes as usize,
         _ => return,
     };
-    if let Some(delegate) = cx.view.read_delegate(group) {
+    if let Some(delegate) = view.read_delegate(group) {
         delegate.meter.add_read_bytes(bytes);
     }
 }
 
 /// The rate of requests per second at which a partition's load is analyzed row by row.
-fn sampling_threshold(cx: &Context) -> f64 {
-    f64::from(cx.config.tuning.hot_requests) / 5.0
+fn sampling_threshold(config: &Config) -> f64 {
+    f64::from(config.tuning.hot_requests) / 5.0
 }
 
 /// Finds the key that halves the load, and checks whether the previous one still divides it.
@@ -194,7 +196,7 @@ fn update_split_key(cx: &Context, id: GroupId, led: &mut LedPartition, is_sample
     }
     let now = cx.now.mono_us;
     if led.candidate_at_us.is_none_or(|at| now >= at + STEADY_US)
-        && let Some(shape) = shape_of(cx, id)
+        && let Some(shape) = shape_of(&cx.view, id)
     {
         // An earlier term may have left a candidate in the meter.
         let was_tried = led.candidate_at_us.is_some();
@@ -205,10 +207,10 @@ fn update_split_key(cx: &Context, id: GroupId, led: &mut LedPartition, is_sample
 }
 
 /// The distribution of load that the most requested rows imply.
-fn shape_of(cx: &Context, id: GroupId) -> Option<LoadDistribution> {
-    let rows = cx.view.read_delegate(id)?.meter.rows();
-    let record = cx.view.group(id)?;
-    let state = &cx.view.state;
+fn shape_of(view: &View, id: GroupId) -> Option<LoadDistribution> {
+    let rows = view.read_delegate(id)?.meter.rows();
+    let record = view.group(id)?;
+    let state = &view.state;
     let unit = |row: &Bytes| state.split_point(record, row);
     Some(LoadDistribution::from_sample(&rows, unit))
 }

@@ -29,8 +29,8 @@ pub struct Reporter {
 impl Reporter {
     /// Begins or ends the measurements of the partitions whose leader has changed.
     pub fn follow_leaders(&mut self, cx: &mut Context) {
-        for id in std::mem::take(&mut cx.tick_sets.led_changes) {
-            let term = cx.tick_sets.led.get(&id).copied();
+        for id in std::mem::take(&mut cx.due.tick_sets.led_changes) {
+            let term = cx.due.tick_sets.led.get(&id).copied();
             self.heats.set_led(cx, id, term);
             self.sizes.set_led(id, term.is_some());
         }

@@ -10,6 +10,7 @@ use crate::context::Context;
 use crate::context::io::Lane;
 use crate::context::replicas::Replica;
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::meta::View;
 use crate::meta::records::TableState;
 use crate::meta::wire::{ConsumerReport, DiskMark, GroupReport, NodeReport};
 use crate::meta_client::MetadataClient;
@@ -40,8 +41,8 @@ fn report_pages(groups: &[GroupReport]) -> Vec<&[GroupReport]> {
 impl Reporter {
     /// Returns whether the view names another metadata leader than in the last tick. That leader
     /// cannot schedule before it has the reports.
-    pub fn follow_meta_leader(&mut self, cx: &Context) -> bool {
-        std::mem::replace(&mut self.meta_leader, cx.view.meta_leader) != cx.view.meta_leader
+    pub fn follow_meta_leader(&mut self, view: &View) -> bool {
+        std::mem::replace(&mut self.meta_leader, view.meta_leader) != view.meta_leader
     }
 
     /// Reports to every node that may lead the metadata that this node is alive, so that no leader
@@ -54,17 +55,20 @@ impl Reporter {
         meta_client: &MetadataClient,
         mut marks: Vec<DiskMark>,
     ) {
-        if !cx.registered {
+        if !cx.registration.is_complete {
             return;
         }
-        let ids = [&GroupId::META].into_iter().chain(cx.tick_sets.led.keys());
+        let ids = [&GroupId::META]
+            .into_iter()
+            .chain(cx.due.tick_sets.led.keys());
         let replicas = ids.filter_map(|id| cx.replicas.get(id));
         let led = replicas.filter(|r| r.group.is_leader());
         let groups: Vec<GroupReport> = led.map(|r| self.report_of(cx, snapshots, r)).collect();
         for group in &groups {
             self.note_heat_reported(GroupId(group.group));
         }
-        let others = &meta_client.leader_candidates(cx) - &meta_client.report_receivers(cx);
+        let others =
+            &meta_client.leader_candidates(&cx.view) - &meta_client.report_receivers(&cx.view);
         self.send_report_to(cx, others, &[], &marks);
         for page in report_pages(&groups) {
             self.send_report(cx, meta_client, page, &std::mem::take(&mut marks));
@@ -85,7 +89,7 @@ impl Reporter {
             is_ahead.then(|| self.report_of(cx, snapshots, replica))
         });
         let groups: Vec<GroupReport> = ahead.collect();
-        if cx.registered && !groups.is_empty() {
+        if cx.registration.is_complete && !groups.is_empty() {
             for page in report_pages(&groups) {
                 self.send_report(cx, meta_client, page, &[]);
             }
@@ -100,7 +104,7 @@ impl Reporter {
         meta_client: &MetadataClient,
         id: GroupId,
     ) {
-        let Some(replica) = cx.replicas.get(&id).filter(|_| cx.registered) else {
+        let Some(replica) = cx.replicas.get(&id).filter(|_| cx.registration.is_complete) else {
             return;
         };
         let report = self.report_of(cx, snapshots, replica);
@@ -149,7 +153,7 @@ impl Reporter {
         groups: &[GroupReport],
         marks: &[DiskMark],
     ) {
-        let receivers = meta_client.report_receivers(cx);
+        let receivers = meta_client.report_receivers(&cx.view);
         self.send_report_to(cx, receivers, groups, marks);
     }
 
@@ -160,7 +164,7 @@ impl Reporter {
         groups: &[GroupReport],
         marks: &[DiskMark],
     ) {
-        let low_space = cx.low_space_backoff.is_in_effect(cx.now.mono_us);
+        let low_space = cx.admission.low_space_backoff.is_in_effect(cx.now.mono_us);
         let is_avoided = cx.health.avoided.contains(&cx.config.node);
         let node = cx.view.node(cx.config.node);
         let is_news = cx.config.reactor == 0 && node.is_some_and(|node| node.damage.is_none());
@@ -178,13 +182,13 @@ impl Reporter {
                 cores: self.cores,
                 busy_us: cx.counts.busy_us,
                 evicts_leaders: cx.is_shutting_down
-                    || cx.admission.reject_writes
-                    || cx.admission.clock_ahead
+                    || cx.admission.state.reject_writes
+                    || cx.admission.state.clock_ahead
                     || is_avoided,
                 is_unhealthy: cx.health.counts_as_down(),
                 broken_links: cx.health.broken_links.iter().map(|peer| peer.0).collect(),
                 low_space,
-                full: low_space && cx.full_disk_backoff.is_in_effect(cx.now.mono_us),
+                full: low_space && cx.admission.full_disk_backoff.is_in_effect(cx.now.mono_us),
                 #[cfg(feature = "next")]
                 version: written(cx, crate::version::Feature::ReportedVersion),
                 ..Default::default()
@@ -263,7 +267,7 @@ fn send_readiness(
             ..Default::default()
         });
     for report in leads.chain(consumers) {
-        for to in meta_client.leader_candidates(cx) {
+        for to in meta_client.leader_candidates(&cx.view) {
             let report = PeerMessage::NodeReport(report.clone());
             cx.send(to, Target::Group(GroupId::META), Lane::Small, report);
         }
@@ -315,7 +319,7 @@ mod tests {
             let cx = &mut reactor.cx;
             cx.view = Arc::new(view.with_meta_leader(leader.map(NodeId), is_silent));
             // Only the call with a silent leader repeats the previous leader.
-            assert_eq!(reactor.reporter.follow_meta_leader(cx), !is_silent);
+            assert_eq!(reactor.reporter.follow_meta_leader(&cx.view), !is_silent);
             let (snapshots, meta_client) = (&reactor.snapshots, &reactor.meta_client);
             reactor.reporter.report(cx, snapshots, meta_client, vec![]);
             let mut groups = [None; 3];

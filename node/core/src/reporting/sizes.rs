@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::context::io::Output;
 use crate::context::tick_sets::poll_ticks;
 use crate::ids::GroupId;
+use crate::meta::View;
 use crate::meta::capacity::ReplicaCounts;
 use crate::meta::records::GroupRecord;
 use crate::meta::wire::{BeginSplit, Change};
@@ -109,7 +110,7 @@ impl Sizes {
 impl Reporter {
     /// Starts measuring the partitions that are most overdue.
     pub fn tick_sizes(&mut self, cx: &mut Context) {
-        if !cx.registered {
+        if !cx.registration.is_complete {
             return;
         }
         let (sizes, now) = (&mut self.sizes, cx.now.mono_us);
@@ -144,14 +145,14 @@ impl Reporter {
             }
             sizes.measuring.insert(id, now);
             sizes.schedule(id, now + MEASURE_TIMEOUT_US);
-            let measure = Self::measurement(cx, id, partition, split_size);
+            let measure = Self::measurement(&cx.view, id, partition, split_size);
             cx.outbox.push(measure);
         }
     }
 
     /// Returns the output that measures a partition.
     fn measurement(
-        cx: &Context,
+        view: &View,
         id: GroupId,
         partition: &Partition,
         split_size: SplitSize,
@@ -170,8 +171,8 @@ impl Reporter {
             start: key_at(id, &[]),
             end: log_end(id),
         });
-        let threshold = split_size.bytes(siblings(cx, id));
-        let cut_above = if cx.view.state.may_split_collections(partition.state.table) {
+        let threshold = split_size.bytes(siblings(view, id));
+        let cut_above = if view.state.may_split_collections(partition.state.table) {
             threshold
         } else {
             threshold.min(collections::CHECKED_FROM_BYTES)
@@ -198,7 +199,7 @@ impl Reporter {
         let now = cx.now.mono_us;
         self.sizes.measuring.remove(&id);
         self.sizes.schedule(id, now + INTERVAL_US);
-        let siblings = siblings(cx, id);
+        let siblings = siblings(&cx.view, id);
         let partition = cx.replicas.get_mut(&id).and_then(|r| r.partition_mut());
         let size = Size {
             bytes,
@@ -251,9 +252,9 @@ impl Reporter {
 }
 
 /// The number of partitions in the table or global index that a partition belongs to.
-fn siblings(cx: &Context, id: GroupId) -> usize {
-    let count = |group: &GroupRecord| cx.view.state.groups.ids_of(group.table).count();
-    cx.view.group(id).map_or(0, count)
+fn siblings(view: &View, id: GroupId) -> usize {
+    let count = |group: &GroupRecord| view.state.groups.ids_of(group.table).count();
+    view.group(id).map_or(0, count)
 }
 
 #[cfg(test)]

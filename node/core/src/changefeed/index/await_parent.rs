@@ -57,7 +57,7 @@ pub(super) fn query_parent(parent: u64) -> Plan {
 
 /// Handles the parent's log state.
 fn on_parent_log(tasks: &mut Tasks, cx: &mut Context, id: TaskId, log: &ChangeLogState) {
-    let Some((_, partition)) = cx.leading(id.group) else {
+    let Some((_, partition)) = cx.replicas.leading(id.group) else {
         return;
     };
     let gc = partition

@@ -94,7 +94,7 @@ impl Job for Backfill {
 /// Whether a page of a backfill may start. A reactor has one page in flight, which bounds its
 /// memory.
 pub(in crate::changefeed) fn may_start_page(tasks: &Tasks, cx: &Context) -> bool {
-    cx.background.admits(Work::IndexBuild)
+    cx.admission.background.admits(Work::IndexBuild)
         && !tasks.is_running(Work::IndexBuild)
         && cx.now.mono_us >= tasks.backfill_not_before
 }

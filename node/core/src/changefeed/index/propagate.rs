@@ -8,6 +8,7 @@ use crate::changefeed::changes::changes_until;
 use crate::changefeed::consumer::{Job, Plan, PlanError};
 use crate::changefeed::tasks::{JobKind, RequestOutcome, Task, TaskId, Tasks};
 use crate::context::Context;
+use crate::context::replicas::Replicas;
 use crate::ids::GroupId;
 use crate::partition::Partition;
 use crate::partition::consumers::ConsumerKind;
@@ -64,8 +65,12 @@ impl Job for Propagate {
 }
 
 /// Whether an index may lack changes of a partition that this reactor leads.
-pub(in crate::changefeed) fn has_index_lag(tasks: &Tasks, cx: &Context, id: GroupId) -> bool {
-    let Some((term, partition)) = cx.leading(id) else {
+pub(in crate::changefeed) fn has_index_lag(
+    tasks: &Tasks,
+    replicas: &Replicas,
+    id: GroupId,
+) -> bool {
+    let Some((term, partition)) = replicas.leading(id) else {
         return false;
     };
     let state = &partition.state;
@@ -88,7 +93,10 @@ pub(in crate::changefeed) fn has_index_lag(tasks: &Tasks, cx: &Context, id: Grou
 pub(in crate::changefeed) fn index_lag_ms(tasks: &Tasks, cx: &Context) -> u64 {
     // The task of a deleted index remains for as long as its table has other consumers.
     let is_read = |id: TaskId| {
-        let consumers = cx.leading(id.group).map(|(_, p)| &p.state.consumers);
+        let consumers = cx
+            .replicas
+            .leading(id.group)
+            .map(|(_, p)| &p.state.consumers);
         consumers
             .is_some_and(|consumers| consumers.iter().any(|consumer| consumer.id == id.consumer))
     };

@@ -23,6 +23,7 @@ use crate::changefeed::changes::{GC_PAUSE_US, changes_until};
 use crate::changefeed::consumer::{ChangeLogConsumer, Job, LedPartition, Plan, PlanError, Step};
 use crate::changefeed::tasks::{JobKind, Progress, RequestOutcome, TaskId, Tasks};
 use crate::context::Context;
+use crate::context::replicas::Replicas;
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
@@ -79,7 +80,7 @@ impl ChangeLogConsumer for TombstoneGc {
     }
 
     fn before_checkpoint(&self, tasks: &mut Tasks, cx: &Context, group: GroupId) {
-        skip_changes_without_tombstones(tasks, cx, group);
+        skip_changes_without_tombstones(tasks, &cx.replicas, group);
     }
 }
 
@@ -160,16 +161,16 @@ fn gc_task_of(group: GroupId) -> TaskId {
 }
 
 /// Advances tombstone GC to the slowest index if no change between them produced a tombstone.
-fn skip_changes_without_tombstones(tasks: &mut Tasks, cx: &Context, id: GroupId) {
-    if let Some(to) = gc_skip_target(tasks, cx, id)
+fn skip_changes_without_tombstones(tasks: &mut Tasks, replicas: &Replicas, id: GroupId) {
+    if let Some(to) = gc_skip_target(tasks, replicas, id)
         && let Some(gc) = tasks.get_mut(&gc_task_of(id))
     {
         gc.done = to;
     }
 }
 
-fn gc_skip_target(tasks: &Tasks, cx: &Context, id: GroupId) -> Option<Progress> {
-    let (term, partition) = cx.leading(id)?;
+fn gc_skip_target(tasks: &Tasks, replicas: &Replicas, id: GroupId) -> Option<Progress> {
+    let (term, partition) = replicas.leading(id)?;
     let task = |id| tasks.get(&id).filter(|task| task.term == term);
     let gc = task(gc_task_of(id)).filter(|gc| gc.is_idle())?;
     let consumers = partition.state.consumers.iter();
@@ -234,6 +235,7 @@ mod tests {
         reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
         let (term, _) = reactor
             .cx
+            .replicas
             .leading(GROUP)
             .expect("the replica is the leader");
         for (consumer, last_tombstone) in [8, 9].into_iter().zip(last_tombstone) {
@@ -253,7 +255,7 @@ mod tests {
     }
 
     fn gc_offset(mut reactor: Reactor) -> u64 {
-        skip_changes_without_tombstones(&mut reactor.changefeed.tasks, &reactor.cx, GROUP);
+        skip_changes_without_tombstones(&mut reactor.changefeed.tasks, &reactor.cx.replicas, GROUP);
         reactor.changefeed.tasks.by_id[&gc_task_of(GROUP)]
             .done
             .logged
@@ -298,6 +300,7 @@ mod tests {
         let mut reactor = leader(consumers);
         let (term, _) = reactor
             .cx
+            .replicas
             .leading(GROUP)
             .expect("the replica is the leader");
         let id = TaskId {

@@ -22,6 +22,7 @@ use crate::context::io::{Output, Request};
 use crate::ids::{NodeId, RequestId};
 use crate::leaderless::peers::{call, nodes_of};
 use crate::leaderless::siblings::{SIBLING_BYTES_MAX, SIBLINGS_MAX, SiblingSet};
+use crate::meta::View;
 use crate::meta::records::{GroupRecord, Member};
 use crate::mutants::{Mutant, active};
 use crate::partition::evaluate::evaluate;
@@ -123,16 +124,16 @@ impl Pending {
         }
     }
 
-    fn route(&self, cx: &Context) -> Option<Arc<GroupRecord>> {
+    fn route(&self, view: &View) -> Option<Arc<GroupRecord>> {
         let route = match &self.operation {
-            Operation::Write(write) => cx.view.route(&write.row),
-            Operation::Get(get) => cx.view.route(&get.row),
-            Operation::Page(page) if page.reverse => cx.view.route_before(&page.end),
-            Operation::Page(page) => cx.view.route(&page.start),
-            Operation::Entries(batch) => cx.view.route(&batch.entries.first()?.row),
+            Operation::Write(write) => view.route(&write.row),
+            Operation::Get(get) => view.route(&get.row),
+            Operation::Page(page) if page.reverse => view.route_before(&page.end),
+            Operation::Page(page) => view.route(&page.start),
+            Operation::Entries(batch) => view.route(&batch.entries.first()?.row),
             Operation::Rows(Rows { group, .. })
             | Operation::Archive(ArchiveRequest { group, .. }) => {
-                return cx.view.state.groups.get_shared(group).cloned();
+                return view.state.groups.get_shared(group).cloned();
             }
             Operation::Prepare(_) | Operation::Finish(_) => None,
         };
@@ -141,7 +142,7 @@ impl Pending {
 
     /// Starts the first phase under the current epoch.
     pub fn begin(&mut self, cx: &mut Context, shared: &mut Shared) -> Progress {
-        let Some(group) = self.route(cx).filter(|group| group.is_leaderless()) else {
+        let Some(group) = self.route(&cx.view).filter(|group| group.is_leaderless()) else {
             return self.fail(cx, Error::TableNotFound(String::new()));
         };
         if self.permit.is_none() {
@@ -637,7 +638,7 @@ impl Pending {
         for node in self.awaited.iter().filter(|it| **it != cx.config.node) {
             shared.liveness.on_silence(*node);
         }
-        let epoch = self.route(cx).map(|group| group.quorum_epoch());
+        let epoch = self.route(&cx.view).map(|group| group.quorum_epoch());
         let rereads = matches!(self.phase, Phase::Issue)
             && (self.write.is_none() || active(Mutant::RetryRereadsContext));
         if epoch != Some(self.group.quorum_epoch()) || rereads {

@@ -162,7 +162,7 @@ fn a_page_waits_for_the_scheduler_unless_the_partition_is_under_replicated() {
         }
         let target = [&[1], &nodes[1..]].concat();
         let mut harness = Harness::start_in(state, LocalReplica::default(), nodes, &target);
-        let scheduler = &mut harness.cx.background;
+        let scheduler = &mut harness.cx.admission.background;
         scheduler.tick(u64::MAX, 0, || true);
         scheduler.advance(1, |work| 100 * u32::from(work == Work::Repair));
         harness.respond(Stage::Promise, vec![9], None);

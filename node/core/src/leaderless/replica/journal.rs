@@ -21,6 +21,7 @@ use super::{Requester, respond};
 use crate::admission::Charge;
 use crate::context::Context;
 use crate::context::io::Output;
+use crate::context::log_batch::LogBatch;
 use crate::ids::ReplicaId;
 use crate::meta::records::GroupRecord;
 use crate::store::{Batch, ColumnFamily, JOURNAL_BIT, KeyRange, LogWrite, Op};
@@ -243,7 +244,7 @@ impl Journal {
     }
 
     /// Appends the changes of the current step to the log.
-    pub fn append(&mut self, cx: &mut Context) {
+    pub fn append(&mut self, log: &mut LogBatch) {
         if !self.has_changes() {
             return;
         }
@@ -262,12 +263,12 @@ impl Journal {
             data: JournalEntry { writes }.encode_to_vec().into(),
             ..Default::default()
         };
-        cx.log.unflushed_bytes += entry.data.len();
-        cx.log.push_synced(LogWrite {
+        log.unflushed_bytes += entry.data.len();
+        log.push_synced(LogWrite {
             entries: vec![entry],
             ..self.log_write()
         });
-        self.syncing.push_back((cx.log.next_number(), changes));
+        self.syncing.push_back((log.next_number(), changes));
     }
 
     /// Applies the entries that the appends up to `number` have made durable. Returns whether other
@@ -294,11 +295,11 @@ impl Journal {
 
     /// Drops the entries up to `index`, which a flush has made durable in the engine. Returns
     /// whether the journal is no longer needed.
-    pub fn truncate(&mut self, cx: &mut Context, index: u64) -> bool {
+    pub fn truncate(&mut self, log: &mut LogBatch, index: u64) -> bool {
         let remove = self.is_closed && index >= self.clean_from;
         if remove || index > self.truncated {
             self.truncated = index;
-            cx.log.push(LogWrite {
+            log.push(LogWrite {
                 truncate: (!remove).then_some((index, TERM)),
                 remove,
                 ..self.log_write()

@@ -30,6 +30,7 @@ pub use self::tree::TreeLeaf;
 use crate::admission::Usage;
 use crate::context::Context;
 use crate::context::io::Lane;
+use crate::context::log_batch::LogBatch;
 use crate::ids::NodeId;
 use crate::meta::state::{table_end, table_start};
 use crate::store::KeyRange;
@@ -82,10 +83,10 @@ impl Replicas {
     }
 
     /// Appends the changes of this step to the journals.
-    pub fn end_step(&mut self, cx: &mut Context) {
+    pub fn end_step(&mut self, log: &mut LogBatch) {
         for root in &self.busy {
             if let Some(journal) = self.journals.get_mut(root) {
-                journal.append(cx);
+                journal.append(log);
             }
         }
     }
@@ -105,11 +106,11 @@ impl Replicas {
         }
     }
 
-    pub fn on_flushed(&mut self, cx: &mut Context, number: u64) {
+    pub fn on_flushed(&mut self, log: &mut LogBatch, number: u64) {
         let flush = self.flush.take_if(|(running, _)| *running == number);
         for (root, index) in flush.into_iter().flat_map(|(_, applied)| applied) {
             let journal = self.journals.get_mut(&root);
-            if journal.is_some_and(|journal| journal.truncate(cx, index)) {
+            if journal.is_some_and(|journal| journal.truncate(log, index)) {
                 self.journals.remove(&root);
             }
         }

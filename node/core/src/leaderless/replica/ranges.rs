@@ -16,6 +16,7 @@ use crate::meta::leaderless::{leaf_of, leaf_start};
 use crate::meta::records::GroupRecord;
 use crate::meta::state::{table_end, table_start};
 use crate::store::{ColumnFamily, KeyRange};
+use crate::time::Now;
 
 /// The stored state of a replica of a leaderless partition.
 #[derive(Clone, PartialEq, Message)]
@@ -49,14 +50,14 @@ impl Replicas {
     }
 
     /// Returns the journal of a partition, and creates it if necessary.
-    pub(super) fn journal_for(&mut self, cx: &Context, group: &GroupRecord) -> &mut Journal {
+    pub(super) fn journal_for(&mut self, now: Now, group: &GroupRecord) -> &mut Journal {
         self.busy.insert(group.root);
         self.journals.entry(group.root).or_insert_with(|| {
             let state = JournalState {
                 table: group.table,
                 ..JournalState::default()
             };
-            Journal::new(group.root, state, cx.now)
+            Journal::new(group.root, state, now)
         })
     }
 
@@ -77,7 +78,9 @@ impl Replicas {
         for group in cx.view.leaderless.iter() {
             let replica = group.replica_on(me).or_else(|| group.target_replica_on(me));
             if let Some(replica) = replica.filter(|_| cx.owns(GroupId(group.root))) {
-                is_done &= self.journal_for(cx, group).ensure_replica(group, replica);
+                is_done &= self
+                    .journal_for(cx.now, group)
+                    .ensure_replica(group, replica);
             }
         }
         is_done

@@ -12,6 +12,7 @@ use super::ranges::{LocalReplica, LocalReplicaState};
 use super::tree::{Tree, TreeLeaf};
 use crate::context::Context;
 use crate::context::io::{Fatal, Output};
+use crate::context::outbox::Outbox;
 use crate::ids::GroupId;
 use crate::meta::leaderless::leaf_of;
 use crate::replica::recover::Error;
@@ -41,7 +42,7 @@ impl Replicas {
             let last = log.base.0 + log.entries.len() as u64;
             let is_closed = state.is_none() && !replayed.is_empty();
             if !is_closed && !(log.base.0..=last).contains(&flushed.unwrap_or(0)) {
-                inconsistent(cx, root);
+                inconsistent(&mut cx.outbox, root);
                 continue;
             }
             let mut journal = Journal::new(root, state.unwrap_or_default(), cx.now);
@@ -53,15 +54,15 @@ impl Replicas {
             self.busy.insert(root);
         }
         for root in stored.into_keys() {
-            inconsistent(cx, root);
+            inconsistent(&mut cx.outbox, root);
         }
         Ok(())
     }
 }
 
-fn inconsistent(cx: &mut Context, root: u64) {
+fn inconsistent(outbox: &mut Outbox, root: u64) {
     let why = format!("the journal of leaderless partition {root} does not continue its data");
-    cx.outbox.push(Output::Fatal(Fatal::Inconsistent(why)));
+    outbox.push(Output::Fatal(Fatal::Inconsistent(why)));
 }
 
 /// Reads the state of this reactor's journals, by root partition.

@@ -14,6 +14,7 @@ use super::tree::TreeLeaf;
 use crate::api::{Row, TtlFilter};
 use crate::changefeed::ttl::EXPIRE_AGE_S;
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::ids::RequestId;
 use crate::leaderless::siblings::{CausalContext, Dot, DotVector, Sibling, SiblingSet};
 use crate::meta::leaderless::leaf_of;
@@ -87,7 +88,7 @@ impl SweepRules {
         let now_s = cx.now.wall_ms / 1000;
         SweepRules {
             horizon,
-            retention: retention(cx),
+            retention: retention(&cx.config),
             ttl: ttl
                 .filter(|ttl| ttl.enabled && expires)
                 .map(|ttl| TtlFilter {
@@ -125,8 +126,8 @@ impl SweepRules {
     }
 }
 
-fn retention(cx: &Context) -> u64 {
-    HlcTimestamp::from_wall(cx.config.tuning.leaderless.tombstone_ms).0
+fn retention(config: &Config) -> u64 {
+    HlcTimestamp::from_wall(config.tuning.leaderless.tombstone_ms).0
 }
 
 /// Returns the state of a row as the replica with this horizon reports it.
@@ -168,7 +169,7 @@ impl Journal {
                 let mut set = self.current(group, old.as_ref())?;
                 let is_new = !set.siblings.iter().any(|it| it.request == request);
                 if is_new {
-                    self.check_timestamp(cx, &write, response)?;
+                    self.check_timestamp(&cx.config, &write, response)?;
                     let replaced =
                         { set.siblings.iter() }.filter(|it| context.vector.covers(it.dot));
                     response.bytes = replaced.map(|it| it.size).max().unwrap_or(0);
@@ -220,12 +221,12 @@ impl Journal {
     /// purged. A delayed attempt of a write could otherwise undo a later delete.
     fn check_timestamp(
         &self,
-        cx: &Context,
+        config: &Config,
         write: &IssueDot,
         response: &mut ReplicaResponse,
     ) -> Result<(), ReplicaRejection> {
         let clock = self.state.clock;
-        if write.item.is_none() || write.timestamp.saturating_add(retention(cx)) > clock {
+        if write.item.is_none() || write.timestamp.saturating_add(retention(config)) > clock {
             return Ok(());
         }
         response.watermarks = Some(Watermarks {
@@ -348,6 +349,6 @@ pub fn expires_items(cx: &Context, group: &GroupRecord) -> bool {
     let table = cx.view.state.tables.get(&group.table);
     let has_ttl = |ttl: &TtlSettings| ttl.enabled;
     table.is_some_and(|table| !table.is_loading() && table.ttl.as_ref().is_some_and(has_ttl))
-        && !cx.admission.clock_ahead
+        && !cx.admission.state.clock_ahead
         && is_first_member(cx, group)
 }

@@ -18,7 +18,9 @@ use super::{Replicas, Requester, respond};
 use crate::admission::{Charge, MemoryKind, Throttle};
 use crate::api::{Get, Operation, Response, Row, Rows, RowsResponse};
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::context::io::{Lane, Output};
+use crate::context::outbox::Outbox;
 use crate::ids::{GroupId, NodeId};
 use crate::leaderless::siblings::{CausalContext, SiblingSet};
 use crate::meta::records::{GroupRecord, NodeState};
@@ -99,7 +101,7 @@ fn record_at(cx: &Context, group: u64, epoch: u64) -> Option<Arc<GroupRecord>> {
     let is_current = record.quorum_epoch() == epoch
         || active(Mutant::CopiesBeforeEpoch) && record.quorum_epoch() > epoch;
     let is_own = record.is_leaderless() && cx.owns(GroupId(record.root));
-    (cx.registered && is_own && is_current).then(|| record.clone())
+    (cx.registration.is_complete && is_own && is_current).then(|| record.clone())
 }
 
 fn is_current(cx: &Context, group: &GroupRecord) -> bool {
@@ -123,7 +125,7 @@ impl Replicas {
             },
         };
         let served = match (record_at(cx, request.group, request.epoch), request.kind) {
-            _ if self.jobs.len() >= JOBS_MAX => Err(throttled(cx, Throttle::NodeQueue)),
+            _ if self.jobs.len() >= JOBS_MAX => Err(throttled(&cx.config, Throttle::NodeQueue)),
             (Some(group), Some(call)) => self.serve(cx, to, group, call),
             _ => Err(Failure::NotReady),
         };
@@ -178,16 +180,18 @@ impl Replicas {
             | ReplicaCall::Sweep(_) => return self.query(cx, to, group, call, horizon),
             ReplicaCall::Issue(write) => vec![check_issue(cx, to, &group, write)?],
             ReplicaCall::Merge(_) | ReplicaCall::StoreHints(_)
-                if cx.engine_pressure.rejects_entries() =>
+                if cx.admission.engine_pressure.rejects_entries() =>
             {
-                return Err(throttled(cx, Throttle::EngineBacklog));
+                return Err(throttled(&cx.config, Throttle::EngineBacklog));
             }
             ReplicaCall::Merge(list) => {
                 // Repairs and moves wait for space. The writes of clients are rejected where their
                 // dots are issued.
                 let is_repair = to.node == cx.config.node && group.replica_on(to.node).is_none();
-                if cx.admission.reject_entries || cx.admission.reject_writes && is_repair {
-                    return Err(throttled(cx, Throttle::LowDiskSpace));
+                if cx.admission.state.reject_entries
+                    || cx.admission.state.reject_writes && is_repair
+                {
+                    return Err(throttled(&cx.config, Throttle::LowDiskSpace));
                 }
                 decode_rows(&group, list.rows, false, RowChange::Merge)?
             }
@@ -201,7 +205,7 @@ impl Replicas {
         };
         let bytes = changes.iter().map(|(_, change)| memory_of(change)).sum();
         let memory = cx.config.admission.try_charge(MemoryKind::Writes, bytes);
-        let memory = memory.ok_or_else(|| throttled(cx, Throttle::WriteMemory))?;
+        let memory = memory.ok_or_else(|| throttled(&cx.config, Throttle::WriteMemory))?;
         let job = self.add_job(to, group, response, memory);
         self.change_rows(cx, job, changes);
         Ok(())
@@ -218,8 +222,8 @@ impl Replicas {
         if node.is_none_or(|node| node.state() == NodeState::Draining) {
             return Err(Failure::NotReady);
         }
-        if cx.admission.reject_writes || bytes >= limit / u64::from(cx.config.reactors) {
-            Err(throttled(cx, Throttle::LowDiskSpace))
+        if cx.admission.state.reject_writes || bytes >= limit / u64::from(cx.config.reactors) {
+            Err(throttled(&cx.config, Throttle::LowDiskSpace))
         } else {
             Ok(())
         }
@@ -233,7 +237,7 @@ impl Replicas {
         group: &GroupRecord,
         marks: Watermarks,
     ) -> Result<(), Failure> {
-        let journal = self.journal_for(cx, group);
+        let journal = self.journal_for(cx.now, group);
         let clock = journal.state.clock;
         let interval_ms = cx.config.tuning.leaderless.tombstone_ms / PROMISES_PER_RETENTION;
         // The wall clock may also be behind, in which case the clock follows the monotonic one.
@@ -282,11 +286,11 @@ impl Replicas {
         self.last_job
     }
 
-    fn read(&mut self, cx: &mut Context, root: u64, operation: Operation, read: PendingRead) {
-        cx.outbox.next_read += 1;
-        let id = cx.outbox.next_read;
+    fn read(&mut self, outbox: &mut Outbox, root: u64, operation: Operation, read: PendingRead) {
+        outbox.next_read += 1;
+        let id = outbox.next_read;
         self.reads.insert(id, read);
-        cx.outbox.push(Output::Read {
+        outbox.push(Output::Read {
             id,
             group: GroupId(root),
             operation,
@@ -327,7 +331,7 @@ impl Replicas {
             Operation::Rows(rows) => {
                 let limit = cx.config.admission.limit_bytes(MemoryKind::Responses);
                 if self.scan_memory.bytes() >= limit / cx.config.reactors as usize {
-                    return Err(throttled(cx, Throttle::ReadMemory));
+                    return Err(throttled(&cx.config, Throttle::ReadMemory));
                 }
                 self.scan_memory.charge(rows.max_bytes as usize)
             }
@@ -336,7 +340,7 @@ impl Replicas {
         let root = group.root;
         let job = self.add_job(to, group, response, memory);
         let read = PendingRead::Query { job, call, horizon };
-        self.read(cx, root, operation, read);
+        self.read(&mut cx.outbox, root, operation, read);
         Ok(())
     }
 
@@ -350,7 +354,7 @@ impl Replicas {
         job.changes = changes.len() + 1;
         let group = job.group.clone();
         for (key, change) in changes {
-            let journal = self.journal_for(cx, &group);
+            let journal = self.journal_for(cx.now, &group);
             match journal.rows.get_mut(&key) {
                 Some(CachedRow::Loading(waiting)) => waiting.push((id, change)),
                 Some(CachedRow::Loaded(..)) => self.execute(cx, id, &key, change),
@@ -358,7 +362,12 @@ impl Replicas {
                     let row = CachedRow::Loading(vec![(id, change)]);
                     journal.rows.insert(key.clone(), row);
                     let (root, operation) = (group.root, get(key.clone()));
-                    self.read(cx, root, operation, PendingRead::Row { root, key });
+                    self.read(
+                        &mut cx.outbox,
+                        root,
+                        operation,
+                        PendingRead::Row { root, key },
+                    );
                 }
             }
         }
@@ -504,8 +513,8 @@ impl Replicas {
     }
 }
 
-fn throttled(cx: &Context, reason: Throttle) -> Failure {
-    Failure::Throttled(cx.config.admission.reject(reason))
+fn throttled(config: &Config, reason: Throttle) -> Failure {
+    Failure::Throttled(config.admission.reject(reason))
 }
 
 fn get(row: Bytes) -> Operation {
@@ -544,13 +553,13 @@ fn check_issue(
     group: &GroupRecord,
     write: IssueDot,
 ) -> Result<(Bytes, RowChange), Failure> {
-    let space = cx.admission;
+    let space = cx.admission.state;
     if space.reject_writes && (space.reject_entries || write.item.is_some()) {
-        return Err(throttled(cx, Throttle::LowDiskSpace));
+        return Err(throttled(&cx.config, Throttle::LowDiskSpace));
     }
     let nodes = group.members.iter().map(|member| NodeId(member.node));
     if cx.pressure_on(nodes).throttles(cx.now) {
-        return Err(throttled(cx, Throttle::EngineBacklog));
+        return Err(throttled(&cx.config, Throttle::EngineBacklog));
     }
     // The dot of a replica that is still being filled would cover versions that it has not seen.
     let is_member = group.replica_on(cx.config.node).is_some();
@@ -652,7 +661,7 @@ mod tests {
         );
         state.tables.insert(1, table);
         state.groups.insert(7, group.clone());
-        (cx.view, cx.registered) = (Arc::new(cx.view.next(state, None)), true);
+        (cx.view, cx.registration.is_complete) = (Arc::new(cx.view.next(state, None)), true);
         let to = Requester {
             node: NodeId(1),
             reactor: 0,

@@ -264,7 +264,7 @@ impl Snapshots {
         };
         // On a disk that is low on space, client writes are rejected. Little is added to the Raft
         // log, so a new snapshot soon catches up.
-        let is_kept = catch_up.bytes <= limit_bytes && !cx.admission.reject_writes;
+        let is_kept = catch_up.bytes <= limit_bytes && !cx.admission.state.reject_writes;
         let replica = cx.replicas.get_mut(&id);
         let replica = replica.filter(|replica| is_kept && replica.group.is_leader());
         let Some(replica) = replica else {

@@ -6,11 +6,13 @@ use raft::eraftpb::HardState;
 use super::Snapshots;
 use super::receive::Received;
 use crate::context::Context;
+use crate::context::config::Config;
 use crate::context::io::{Fatal, Lane, Output};
 use crate::context::replicas::StateMachine;
 use crate::context::reservations::holds_rows;
 use crate::events::{Kind, Reason};
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::meta::View;
 use crate::meta::records::Role;
 use crate::partition::command::{replica_key, replica_ranges};
 use crate::scheduler::plan;
@@ -34,13 +36,13 @@ impl Snapshots {
             .replicas
             .get(&id)
             .is_some_and(|r| r.group.replica == to && !r.group.is_installing());
-        if !mine || !cx.is_active(id) {
+        if !mine || !cx.registration.is_active(id) {
             return None;
         }
         let lacks_memory = chunk.number == 0
-            && !cx.admission.reject_entries
+            && !cx.admission.state.reject_entries
             && !self.receivers.has_memory_for(id, cx.config.reactors);
-        if lacks_memory || is_new_learner(cx, id, to) && !has_space_for_learner(cx, id) {
+        if lacks_memory || is_new_learner(&cx.view, id, to) && !has_space_for_learner(cx, id) {
             let ack = SnapshotAck {
                 group: chunk.group,
                 transfer: chunk.transfer,
@@ -53,7 +55,7 @@ impl Snapshots {
         }
         // Do not respond to a lagging replica's snapshot. After a rejection the leader would resend
         // it immediately, instead of after a timeout.
-        if cx.rejects_entries_of(id) {
+        if cx.admission.rejects_entries_of(id) {
             return None;
         }
         let origin = cx.origin();
@@ -70,7 +72,7 @@ impl Snapshots {
             .receivers
             .on_chunk(from, chunk, origin, cx.now, &mut cx.outbox.outputs)
         {
-            Received::Staged(ack, Some(_)) if !self.reserve_snapshot_range(cx, id, to) => {
+            Received::Staged(ack, Some(_)) if !self.reserve_snapshot_range(&cx.config, id, to) => {
                 self.reject_snapshot(cx, from, reactor, ack);
             }
             Received::Staged(ack, message) => {
@@ -137,12 +139,12 @@ impl Snapshots {
 
     /// Reserves the range of a fully received snapshot. Returns false if another replica holds some
     /// of it.
-    fn reserve_snapshot_range(&mut self, cx: &Context, id: GroupId, replica: ReplicaId) -> bool {
+    fn reserve_snapshot_range(&mut self, config: &Config, id: GroupId, replica: ReplicaId) -> bool {
         let Some(state) = self.receivers.state_of(id) else {
             return false;
         };
         id == GroupId::META || {
-            let reservations = &cx.config.reservations;
+            let reservations = &config.reservations;
             reservations.reserve(replica, &state.start, &state.end)
         }
     }
@@ -151,7 +153,8 @@ impl Snapshots {
     pub fn reject_learners(&mut self, cx: &mut Context) {
         let here = cx.replicas.iter();
         let rejected = here.filter(|(id, replica)| {
-            is_new_learner(cx, **id, replica.group.replica) && !has_space_for_learner(cx, **id)
+            is_new_learner(&cx.view, **id, replica.group.replica)
+                && !has_space_for_learner(cx, **id)
         });
         for id in rejected.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.receivers.forget(id, &mut cx.outbox.outputs);
@@ -233,14 +236,14 @@ impl Snapshots {
 fn has_space_for_learner(cx: &Context, id: GroupId) -> bool {
     let (state, now_us) = (&cx.view.state, cx.now.mono_us);
     let is_missing = || { cx.view.group(id) }.is_some_and(|g| plan::needs_repair(state, g));
-    !cx.low_space_backoff.is_in_effect(now_us)
-        || !cx.full_disk_backoff.is_in_effect(now_us) && is_missing()
+    !cx.admission.low_space_backoff.is_in_effect(now_us)
+        || !cx.admission.full_disk_backoff.is_in_effect(now_us) && is_missing()
 }
 
 /// Whether a replica is being added to a partition. A voter that has only fallen behind is not:
 /// the group relies on it, and its snapshot replaces existing data.
-fn is_new_learner(cx: &Context, id: GroupId, replica: ReplicaId) -> bool {
-    let members = cx.view.group(id).map_or(&[][..], |group| &group.members);
+fn is_new_learner(view: &View, id: GroupId, replica: ReplicaId) -> bool {
+    let members = view.group(id).map_or(&[][..], |group| &group.members);
     let mut voters = members.iter().filter(|m| m.role() == Role::Voter);
     id != GroupId::META && !voters.any(|member| member.replica == replica.0)
 }
@@ -267,7 +270,7 @@ pub fn finish_install(cx: &mut Context, id: GroupId) -> Option<ReplicaId> {
     }
     replica.group.installed(cx.log.next_number());
     cx.log.push_for(id, write);
-    cx.dirty.insert(id);
+    cx.due.dirty.insert(id);
     if !is_bootstrap {
         cx.emit(cx.replica_event(id, Kind::SnapshotInstalled, reason));
     }
@@ -327,7 +330,7 @@ mod tests {
         let mut config = fixtures::config();
         config.tuning.low_space_backoff_us = PAUSE_US;
         let mut reactor = Reactor::start(config, &MemoryStore::default(), &[], at(0)).unwrap();
-        reactor.cx.registered = true;
+        reactor.cx.registration.is_complete = true;
         reactor
     }
 

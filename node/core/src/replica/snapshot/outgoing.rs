@@ -8,6 +8,7 @@ use super::Snapshots;
 use super::send::{SenderAction, is_move};
 use crate::admission::background::Work;
 use crate::context::Context;
+use crate::context::admission::Admission;
 use crate::context::io::Lane;
 use crate::ids::{GroupId, ReplicaId};
 use crate::scheduler::plan;
@@ -129,13 +130,13 @@ impl Snapshots {
             .config
             .snapshot_bandwidth
             .part(limit, reactor, reactors, sends);
-        self.pause_moves(cx);
+        self.pause_moves(&cx.admission);
         self.senders.throttle(part, cx.now, &mut cx.outbox.outputs);
     }
 
     /// Moves never pause while a partition is under-replicated, because its data is at risk.
-    pub fn pause_moves(&mut self, cx: &Context) {
-        let is_admitted = self.repairs || cx.background.admits(Work::Rebalance);
+    pub fn pause_moves(&mut self, admission: &Admission) {
+        let is_admitted = self.repairs || admission.background.admits(Work::Rebalance);
         self.senders.set_paused(!is_admitted);
     }
 }
@@ -153,13 +154,13 @@ fn execute_sender_actions(cx: &mut Context, sent: impl IntoIterator<Item = Sende
             SenderAction::Failed(group, to) => {
                 if let Some(replica) = cx.replicas.get_mut(&group) {
                     replica.group.snapshot_failed(to);
-                    cx.dirty.insert(group);
+                    cx.due.dirty.insert(group);
                 }
             }
             SenderAction::Done(group, to) => {
                 if let Some(replica) = cx.replicas.get_mut(&group) {
                     replica.group.snapshot_done(to);
-                    cx.dirty.insert(group);
+                    cx.due.dirty.insert(group);
                 }
             }
         }

@@ -5,6 +5,7 @@ use raft::eraftpb::{Entry, HardState};
 use crate::consensus::GroupLog;
 use crate::context::Context;
 use crate::context::io::Output;
+use crate::context::log_batch::LogBatch;
 use crate::context::replicas::StateMachine;
 use crate::ids::{NodeId, ReplicaId};
 use crate::mutants::{Mutant, active};
@@ -77,7 +78,7 @@ impl Lifecycle {
         self.leftover_states.remove(&id);
         snapshots.receivers.forget(id, &mut cx.outbox.outputs);
         let at = (state.applied_index, state.applied_term);
-        let log = log_of_child(cx, replica_id, at, known, &state);
+        let log = log_of_child(&mut cx.log, replica_id, at, known, &state);
         let locations = state
             .locations
             .iter()
@@ -88,7 +89,7 @@ impl Lifecycle {
             dedup_table_from_rows(requests),
             intents,
         ));
-        let campaigns = campaigns && cx.registered && !restarted;
+        let campaigns = campaigns && cx.registration.is_complete && !restarted;
         if campaigns {
             partition.start_leader_wait(cx.now);
         }
@@ -115,7 +116,7 @@ impl Lifecycle {
         cx.outbox.push(Output::Write(batch));
         self.queue_range_release(replica_id);
         if self.unclaimed_logs.remove(&replica_id).is_some() {
-            let write = self.tombstone_replica(cx, replica_id);
+            let write = self.tombstone_replica(cx.now, replica_id);
             cx.log.push(write);
         }
     }
@@ -131,7 +132,7 @@ pub fn recover_split_child(
 ) {
     let (id, replica_id) = (state.group(), ReplicaId(state.replica));
     let at = (state.applied_index, state.applied_term);
-    let log = log_of_child(cx, replica_id, at, None, &state);
+    let log = log_of_child(&mut cx.log, replica_id, at, None, &state);
     let locations = state
         .locations
         .iter()
@@ -146,7 +147,7 @@ pub fn recover_split_child(
 fn may_exist(cx: &Context, state: &ReplicaState) -> bool {
     let (id, replica) = (state.group(), ReplicaId(state.replica));
     // Before registration, the view may be older than one that an earlier start has seen.
-    if !cx.registered {
+    if !cx.registration.is_complete {
         return true;
     }
     match cx.view.group(id) {
@@ -161,7 +162,7 @@ fn may_exist(cx: &Context, state: &ReplicaState) -> bool {
 /// The log with which a child continues: its own if that was initialized, and otherwise a new
 /// one that starts at the split and keeps the child's term and vote.
 fn log_of_child(
-    cx: &mut Context,
+    log: &mut LogBatch,
     replica: ReplicaId,
     at: (u64, u64),
     known: Option<(HardState, (u64, u64), Vec<Entry>)>,
@@ -178,7 +179,7 @@ fn log_of_child(
         (hard_state.term, hard_state.vote) = (at.1, 0);
     }
     hard_state.commit = at.0;
-    cx.log.push_for(
+    log.push_for(
         state.group(),
         LogWrite {
             replica,

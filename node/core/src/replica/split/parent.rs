@@ -11,7 +11,7 @@ pub fn drive_splits(cx: &mut Context) {
     let view = cx.view.clone();
     for id in view.splitting.iter().copied() {
         let split = view.group(id).and_then(|group| group.split.as_ref());
-        let Some(split) = split.filter(|_| cx.leads(id)) else {
+        let Some(split) = split.filter(|_| cx.replicas.leads(id)) else {
             continue;
         };
         cx.propose(id, |partition, group, now| {

@@ -202,7 +202,7 @@ impl Coordinator {
             self.send(cx, purpose, Caller::default(), operation, deadline_us, None);
         }
         self.close_records(cx);
-        for id in cx.tick_sets.intents.clone() {
+        for id in cx.due.tick_sets.intents.clone() {
             self.call_partition(cx, id, |partition, _, now, fx| {
                 partition.abort_expired_intents(now, fx)
             });

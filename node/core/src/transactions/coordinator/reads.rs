@@ -7,6 +7,7 @@ use super::{Coordinator, Purpose, READ_ROUNDS, ReadTransaction};
 use crate::api::{Error, Get, GetResponse, Operation};
 use crate::context::Context;
 use crate::context::io::{Output, TransactError, TransactRead, TransactResult};
+use crate::context::outbox::Outbox;
 
 fn bytes_of(item: Option<&GetResponse>) -> usize {
     item.and_then(|got| got.item.as_ref()).map_or(0, Bytes::len)
@@ -104,7 +105,7 @@ impl Coordinator {
         reading.left -= 1;
         if let Err(throttle) = cx.config.admission.admit_transaction_reads(*read_bytes) {
             let error = TransactError::Failed(throttle.into());
-            return self.end_reading(cx, number, Err(error));
+            return self.end_reading(&mut cx.outbox, number, Err(error));
         }
         if reading.left > 0 {
             return;
@@ -117,10 +118,14 @@ impl Coordinator {
             .find(|error| !matches!(error, Error::Conflict { .. } | Error::Validation(_)));
         if let Some(error) = failed {
             let error = TransactError::Failed(error.clone());
-            return self.end_reading(cx, number, Err(error));
+            return self.end_reading(&mut cx.outbox, number, Err(error));
         }
         if errors.iter().any(Option::is_some) {
-            return self.end_reading(cx, number, Err(TransactError::Cancelled(errors)));
+            return self.end_reading(
+                &mut cx.outbox,
+                number,
+                Err(TransactError::Cancelled(errors)),
+            );
         }
         let versions: Vec<u64> = reading.versions.iter().flatten().copied().collect();
         // If two rounds found the same versions, all items had them at a moment between the rounds.
@@ -128,7 +133,7 @@ impl Coordinator {
         if same || versions.len() == 1 {
             let items = reading.items.drain(..).map(Option::unwrap_or_default);
             let items = items.collect();
-            return self.end_reading(cx, number, Ok(TransactResult::Read(items)));
+            return self.end_reading(&mut cx.outbox, number, Ok(TransactResult::Read(items)));
         }
         if reading.rounds >= READ_ROUNDS {
             let before = reading.before.take().unwrap_or_default();
@@ -141,7 +146,7 @@ impl Coordinator {
                 }
             });
             let error = TransactError::Cancelled(changed.collect());
-            return self.end_reading(cx, number, Err(error));
+            return self.end_reading(&mut cx.outbox, number, Err(error));
         }
         reading.before = Some(versions);
         self.read_all(cx, number);
@@ -149,14 +154,14 @@ impl Coordinator {
 
     fn end_reading(
         &mut self,
-        cx: &mut Context,
+        outbox: &mut Outbox,
         number: u64,
         result: Result<TransactResult, TransactError>,
     ) {
         if let Some(reading) = self.reading.remove(&number) {
             self.read_bytes -= reading.bytes;
             let token = reading.token;
-            cx.outbox.push(Output::TransactResult { token, result });
+            outbox.push(Output::TransactResult { token, result });
         }
     }
 }

@@ -11,6 +11,7 @@ use super::{
 use crate::api::{Attempt, Caller, Error, Finish, Operation, Prepare, WriteResponse};
 use crate::context::Context;
 use crate::context::io::{Output, TransactError, TransactResult, TransactWrite};
+use crate::context::outbox::Outbox;
 use crate::mutants::{Mutant, active};
 use crate::partition::intents::{ATTEMPT_TIMEOUT_MS, AttemptStatus};
 use crate::time::HlcTimestamp;
@@ -265,7 +266,7 @@ impl Coordinator {
                 // The intents are resolved from the record, whatever it says.
                 let message = "the deadline passed while the transaction was being committed";
                 let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
-                self.end_transaction(cx, number, Some(Err(error)));
+                self.end_transaction(&mut cx.outbox, number, Some(Err(error)));
             }
         }
     }
@@ -277,7 +278,7 @@ impl Coordinator {
         let Some(record) = record else {
             let message = "cannot read the transaction's record";
             let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
-            return self.end_transaction(cx, number, Some(Err(error)));
+            return self.end_transaction(&mut cx.outbox, number, Some(Err(error)));
         };
         match record.status(&running.attempt.id) {
             AttemptStatus::Committed(_) => {
@@ -501,13 +502,13 @@ impl Coordinator {
                 let token = running.token.take();
                 self.complete_committed(cx, table, record, token, deadline_us);
             }
-            return self.end_transaction(cx, number, None);
+            return self.end_transaction(&mut cx.outbox, number, None);
         }
         cx.counts.transactions_committed += 1;
         if running.unfinished {
             let message = "the transaction committed, but not all of its writes are visible yet";
             let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
-            return self.end_transaction(cx, number, Some(Err(error)));
+            return self.end_transaction(&mut cx.outbox, number, Some(Err(error)));
         }
         if running.result.is_none() {
             let version = running.commit_timestamp.0;
@@ -519,12 +520,12 @@ impl Coordinator {
             running.result = Some(Ok(TransactResult::Written(written.collect())));
         }
         self.close_record(cx, number);
-        self.end_transaction(cx, number, None);
+        self.end_transaction(&mut cx.outbox, number, None);
     }
 
     fn end_transaction(
         &mut self,
-        cx: &mut Context,
+        outbox: &mut Outbox,
         number: u64,
         result: Option<Result<TransactResult, TransactError>>,
     ) {
@@ -533,7 +534,7 @@ impl Coordinator {
         };
         let result = result.or(running.result);
         if let (Some(token), Some(result)) = (running.token, result) {
-            cx.outbox.push(Output::TransactResult { token, result });
+            outbox.push(Output::TransactResult { token, result });
         }
     }
 }

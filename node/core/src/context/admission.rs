@@ -1,4 +1,5 @@
-//! Decides whose engine backlog throttles the writes to a partition.
+//! The reactor's part of admission control. It also decides whose engine backlog throttles the
+//! writes to a partition.
 //!
 //! The replica that accepts a write must apply it, and a majority must store it. The pressure on a
 //! partition is therefore the higher of this node's own, and that of the fastest majority. Peers
@@ -8,20 +9,54 @@
 //! instead, and catches up later.
 
 use super::Context;
+use super::config::Config;
 use crate::admission::AdmissionState;
+use crate::admission::background::Scheduler;
+use crate::admission::space_backoff::SpaceBackoff;
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::partition::dedup::LatestFloors;
 use crate::store::backlog::Pressure;
+use crate::time::Now;
 
-impl Context {
-    /// Takes over the latest measurement of this node's engine.
-    pub fn refresh_engine_pressure(&mut self) {
-        self.engine_pressure = self.config.health.engine_backlog().pressure();
+/// What decides whether the reactor takes on more work.
+#[derive(Debug)]
+pub struct Admission {
+    pub state: AdmissionState,
+    /// The pressure of this node's engine, as of the last tick.
+    pub engine_pressure: Pressure,
+    pub background: Scheduler,
+    /// Back-off for learners after the disk was low on space.
+    pub low_space_backoff: SpaceBackoff,
+    /// Back-off for repairs, which may use the space that is reserved from client writes.
+    pub full_disk_backoff: SpaceBackoff,
+    pub floors: LatestFloors,
+}
+
+impl Admission {
+    pub fn new(config: &Config, now: Now) -> Admission {
+        Admission {
+            state: AdmissionState {
+                dedup_entries_max: config.tuning.dedup_entries_max,
+                ..AdmissionState::default()
+            },
+            engine_pressure: Pressure::NONE,
+            background: Scheduler::new(now.mono_us),
+            low_space_backoff: SpaceBackoff::default(),
+            full_disk_backoff: SpaceBackoff::default(),
+            floors: LatestFloors::default(),
+        }
     }
 
     /// Whether followers drop the entries and snapshots of a group. The metadata is exempt.
     pub fn rejects_entries_of(&self, id: GroupId) -> bool {
-        id != GroupId::META
-            && (self.admission.reject_entries || self.engine_pressure.rejects_entries())
+        id != GroupId::META && (self.state.reject_entries || self.engine_pressure.rejects_entries())
+    }
+}
+
+impl Context {
+    /// Takes over the latest measurement of this node's engine.
+    pub fn refresh_engine_pressure(&mut self) {
+        self.admission.engine_pressure = self.config.health.engine_backlog().pressure();
     }
 
     /// Returns the conditions under which a group's leader admits a request now.
@@ -34,7 +69,7 @@ impl Context {
         });
         AdmissionState {
             is_engine_behind: self.pressure_on(voters.copied()).throttles(self.now),
-            ..self.admission
+            ..self.admission.state
         }
     }
 
@@ -42,7 +77,7 @@ impl Context {
     pub fn pressure_on(&self, nodes: impl Iterator<Item = NodeId>) -> Pressure {
         let health = &self.health;
         if health.peer_pressures.is_empty() {
-            return self.engine_pressure;
+            return self.admission.engine_pressure;
         }
         let nodes: Vec<NodeId> = nodes.collect();
         let reachable = nodes.iter().filter(|it| !health.unreachable.contains(it));
@@ -51,7 +86,9 @@ impl Context {
             .collect();
         pressures.sort_unstable();
         pressures.truncate(nodes.len() / 2 + 1);
-        pressures.into_iter().fold(self.engine_pressure, Ord::max)
+        pressures
+            .into_iter()
+            .fold(self.admission.engine_pressure, Ord::max)
     }
 }
 
@@ -74,7 +111,7 @@ mod tests {
             (0, [0, 200], Some(NodeId(2)), 200),
         ] {
             let mut cx = Context::new(fixtures::config(), Now::default());
-            cx.engine_pressure = Pressure(own);
+            cx.admission.engine_pressure = Pressure(own);
             let peers = [2, 3].map(NodeId).into_iter().zip(peers.map(Pressure));
             cx.health = Arc::new(Assessment {
                 peer_pressures: peers.collect(),
@@ -88,8 +125,11 @@ mod tests {
     #[test]
     fn metadata_entries_are_accepted_under_any_pressure() {
         let mut cx = Context::new(fixtures::config(), Now::default());
-        assert!(!cx.rejects_entries_of(GroupId(7)));
-        cx.engine_pressure = Pressure(200);
-        assert!(cx.rejects_entries_of(GroupId(7)) && !cx.rejects_entries_of(GroupId::META));
+        assert!(!cx.admission.rejects_entries_of(GroupId(7)));
+        cx.admission.engine_pressure = Pressure(200);
+        assert!(
+            cx.admission.rejects_entries_of(GroupId(7))
+                && !cx.admission.rejects_entries_of(GroupId::META)
+        );
     }
 }
