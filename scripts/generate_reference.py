@@ -149,8 +149,9 @@ def listings(name, commands):
 
 def help_parts(text, omitted):
     """Splits a help into its description, usage, headings and entries, by their labels."""
-    description, usage, *rest = re.split(r"(?<=\n)(?= {0,6}\S)", text)
-    assert usage.startswith("Usage: "), f"expected one paragraph before the usage:\n{text}"
+    # The programs of `make test` wrap their help, so a description can have several lines.
+    description, text = re.split(r"(?<=\n)(?=Usage: )", text)
+    usage, *rest = re.split(r"(?<=\n)(?= {0,6}\S)", text)
     parts = {"Description": description, "Usage": usage}
     parts |= {re.split(r"  |\n", part.strip())[0]: part for part in rest}
     return {label: part for label, part in parts.items() if label not in omitted}

@@ -808,8 +808,13 @@ spec:
                       description: Name of the index.
                       type: string
                     status:
-                      default: ''
+                      default: CREATING
                       description: 'Status of the index in the DynamoDB API: `CREATING`, `ACTIVE`, `UPDATING` or `DELETING`.'
+                      enum:
+                      - CREATING
+                      - ACTIVE
+                      - UPDATING
+                      - DELETING
                       type: string
                   type: object
                 type: array
@@ -855,8 +860,13 @@ spec:
                       description: Name of the region.
                       type: string
                     status:
-                      default: ''
+                      default: CREATING
                       description: Status of the replica in the DynamoDB API, such as `CREATING`, `ACTIVE` or `DELETING`.
+                      enum:
+                      - CREATING
+                      - ACTIVE
+                      - UPDATING
+                      - DELETING
                       type: string
                   type: object
                 type: array
@@ -877,7 +887,12 @@ spec:
                 nullable: true
                 type: string
               tableStatus:
-                description: 'Status of the table in the DynamoDB API: `CREATING`, `ACTIVE`, `UPDATING` or `DELETING`. Omitted if the table does not exist.'
+                description: Status of a table, an index or a replica in the DynamoDB API.
+                enum:
+                - CREATING
+                - ACTIVE
+                - UPDATING
+                - DELETING
                 nullable: true
                 type: string
             type: object
