@@ -93,6 +93,11 @@ impl Edit<'_> {
             node.weight = new.weight;
         }
         if node != before {
+            let mut after = self.state.clone();
+            after.nodes.insert(node.id, node.clone());
+            if let Err(error) = after.ring() {
+                return reject(MetaRejection::Invalid, error.to_string());
+            }
             self.set(Record::Node(node));
         }
         Ok(new.id)
@@ -510,6 +515,21 @@ mod tests {
 
     fn raise(state: &mut MetaState, version: u32) -> MetaRejection {
         apply(state, Change::RaiseVersion(version)).rejection()
+    }
+
+    #[test]
+    fn rejects_a_description_that_makes_the_ring_invalid() {
+        let mut state = cluster(3);
+        for (host, weight) in [("", 1), ("h", u32::MAX)] {
+            let node = Node {
+                host: host.into(),
+                weight,
+                ..state.nodes[&1].clone()
+            };
+            let outcome = apply(&mut state, Change::DescribeNode(node));
+            assert_eq!(outcome.rejection(), MetaRejection::Invalid);
+        }
+        assert!(state.ring().is_ok());
     }
 
     #[test]

@@ -33,8 +33,9 @@ pub const CLIENT_BACKUPS_RUNNING_MAX: usize = RUNNING_MAX / 2;
 const ENDED_MAX: usize = 1000;
 /// The size of all job records from which backups are rejected, in bytes. Every node holds them.
 pub(super) const JOB_BYTES_MAX: usize = 16 << 20;
-/// The maximum size of a task's cursor, and of its output, in bytes.
-const PROGRESS_BYTES_MAX: usize = 16 << 10;
+/// The maximum size of a task's cursor, and of its output, in bytes. A cursor can be the row key of
+/// an index entry, whose ten key attributes take up to 30 KiB once they are escaped.
+const PROGRESS_BYTES_MAX: usize = 32 << 10;
 const UID_BYTES_MAX: usize = 255;
 
 /// Whether an ID is safe as a part of an object's name.

@@ -7,6 +7,7 @@ use kv_core::meta::wire::BeginSplit;
 use kv_core::store::{self, ColumnFamily, KeyRange, Store};
 use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
 use kv_model::json::Checked;
+use kv_model::schema::TableSchema;
 use kv_model::value::Item;
 use kv_proto::admin::SplitRequest;
 
@@ -91,7 +92,12 @@ fn first_row(table: &Table, json: &str) -> Result<Bytes, ControlError> {
     let key = parsed.into_result().map_err(|_| invalid())?;
     let schema = table.schema();
     if schema.range.is_some() && key.len() == 1 {
-        let value = key.get(&schema.hash.name).and_then(Part::new);
+        let hash_only = TableSchema {
+            range: None,
+            ..schema
+        };
+        hash_only.validate_key(&key).map_err(|_| invalid())?;
+        let value = key.get(&hash_only.hash.name).and_then(Part::new);
         let part = value.ok_or_else(invalid)?;
         let hash = partition_key(&[part]);
         let row = row_key(table.id, token(&hash), &hash, ITEM_INDEX, &[]);
@@ -237,6 +243,15 @@ mod tests {
             table: "t".into(),
             key_json: key.into(),
             ..Default::default()
+        }
+    }
+
+    #[test]
+    fn rejects_a_partition_key_that_no_item_can_have() {
+        let long = format!(r#"{{"pk":{{"S":"{}"}}}}"#, "x".repeat(2049));
+        for key in [r#"{"pk":{"S":""}}"#, r#"{"pk":{"N":"1"}}"#, &long] {
+            let planned = plan(&view(), &MemoryStore::default(), 1, &request(key));
+            assert!(matches!(planned, Err(ControlError::InvalidKey(_))), "{key}");
         }
     }
 
