@@ -1,6 +1,7 @@
 """LD_PRELOAD libraries that inject faults, and wrapper scripts that run kv-node with them."""
 
 import os
+import sys
 from pathlib import Path
 
 from .binaries import binary, system
@@ -50,17 +51,26 @@ int connect(int fd, const struct sockaddr *to, socklen_t bytes) {
 }
 """
 
-#: Sets the wall clock $CLOCK_AHEAD seconds ahead.
+#: Sets the wall clock $CLOCK_AHEAD seconds ahead. $CLOCK_FILE holds a further 64-bit number of
+#: seconds, which can change while the process runs.
 WRONG_CLOCK = """
 #define _GNU_SOURCE
+#include <fcntl.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
+static volatile long *step;
+__attribute__((constructor)) static void map_step(void) {
+  const char *file = getenv("CLOCK_FILE");
+  if (file) step = mmap(NULL, sizeof *step, PROT_READ, MAP_SHARED, open(file, O_RDONLY | O_CLOEXEC), 0);
+}
 int clock_gettime(clockid_t clock, struct timespec *now) {
   int status = (int)syscall(SYS_clock_gettime, clock, now);
   const char *ahead = getenv("CLOCK_AHEAD");
   if (status == 0 && ahead && clock == CLOCK_REALTIME) now->tv_sec += atol(ahead);
+  if (status == 0 && step && clock == CLOCK_REALTIME) now->tv_sec += *step;
   return status;
 }
 """
@@ -124,11 +134,27 @@ def node_with_source_address(folder):
     return wrapper(folder, "kv-node-from", setup)
 
 
+class Clocks:
+    """The wall clocks of a cluster's nodes. `node` is the kv-node wrapper that uses them."""
+
+    def __init__(self, folder):
+        self.folder = folder
+        library = build(folder, "clock", WRONG_CLOCK)
+        file = f'{folder}/$(basename "$(dirname "$3")").clock'
+        self.node = wrapper(folder, "kv-node-clock", f"export CLOCK_FILE={file}\ntruncate -s 8 $CLOCK_FILE\nexport LD_PRELOAD={library}")
+
+    def set_ahead(self, names, seconds):
+        """Steps the clocks of these nodes to `seconds` ahead of the real time."""
+        for name in names:
+            with open(os.open(self.folder / f"{name}.clock", os.O_WRONLY | os.O_CREAT), "wb") as file:
+                file.write(seconds.to_bytes(8, sys.byteorder, signed=True))
+
+
 def node_with_wrong_clock(folder, name, seconds):
     """Returns a kv-node wrapper that sets the clock of the node `name` ahead by `seconds`."""
-    library = build(folder, "clock", WRONG_CLOCK)
-    setup = f'[ "$(basename "$(dirname "$3")")" != {name} ] || export LD_PRELOAD={library} CLOCK_AHEAD={seconds}'
-    return wrapper(folder, "kv-node-clock", setup)
+    clocks = Clocks(folder)
+    clocks.set_ahead([name], seconds)
+    return clocks.node
 
 
 def source_address(name):

@@ -111,6 +111,12 @@ pub trait Catalog: Send + Sync {
         self.await_revision(revision, deadline).await
     }
 
-    /// Returns the wall-clock time that most nodes agree on, in milliseconds since the Unix epoch.
+    /// Returns the cluster time, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
+
+    /// Returns a time that has certainly passed, by which data may be hidden for its age. It is
+    /// behind [`Self::now_ms`] while the clocks are in doubt.
+    fn trusted_ms(&self) -> u64 {
+        self.now_ms()
+    }
 }

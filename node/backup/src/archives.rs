@@ -17,6 +17,8 @@ use crate::{Error, Host, Result};
 
 /// The partitions are asked this often per interval. A checkpoint is that much older than its log.
 const SURVEYS_PER_INTERVAL: u32 = 6;
+/// A partition's clock may be this far ahead of a node's in normal operation, in ms.
+const AHEAD_MS: u64 = 1_000;
 
 pub(crate) async fn close(
     host: &dyn Host,
@@ -77,6 +79,11 @@ pub(crate) async fn step(
             ends: survey.timestamp(),
         };
         host.command(BackupCommand::EndArchive(end)).await?;
+    }
+    // Only the present time makes the clocks of partitions agree. While one is ahead of it, the
+    // others must follow that one, or its writes would lie beyond the latest restorable time.
+    if HlcTimestamp(survey.timestamp()).wall_ms() > host.now().wall_ms + AHEAD_MS {
+        Survey::heartbeat(host, archive.table, survey.timestamp()).await?;
     }
     let resolved = survey.resolved(archive.id)?;
     let advanced_ms = HlcTimestamp(resolved.saturating_sub(archive.resolved)).wall_ms();

@@ -21,6 +21,7 @@
 //! | `meta_replica` | The replica of the metadata group, and the control loops of its leader. |
 //! | [`scheduler`] | Places replicas and leaders, and decides on splits. |
 //! | [`health`] | Finds slow nodes and broken links. |
+//! | [`clock`] | The cluster time, which replaces the wall clock. |
 //! | [`scrub`] | Compares the replicas of a group. |
 //! | [`salvage`] | Rebuilds the replicas of a disk without a quorum. |
 //! | [`events`] | The events that the runtime logs, with their reasons. |
@@ -41,6 +42,7 @@
 
 pub mod admission;
 mod changefeed;
+pub mod clock;
 pub mod consensus;
 mod context;
 pub mod events;

@@ -93,6 +93,10 @@ mutants! {
     CheckpointsResetAtSplit,
     /// Purges global index tombstones immediately.
     PurgesTombstonesEarly,
+    /// Uses the node's own wall clock as the cluster time.
+    TrustsOwnClock,
+    /// Accepts a step of the majority's clocks without waiting.
+    FollowsClockSteps,
     /// Deletes an expired item even if it was written after the TTL scan read it.
     ExpiresNewerItems,
     /// Returns the stored item although the transaction that prepared it may have committed.

@@ -46,6 +46,9 @@ struct StoredMarks {
     /// The node's own mark, and the latest one that it has heard of for each other node.
     #[prost(message, repeated, tag = "1")]
     marks: Vec<DiskMark>,
+    /// The node's [trusted time](crate::clock) when it wrote the entry, or 0.
+    #[prost(uint64, tag = "2")]
+    trusted_ms: u64,
 }
 
 /// Returns the marks that the logs of a node hold, by node ID.
@@ -53,11 +56,18 @@ struct StoredMarks {
 /// # Errors
 /// Fails if the entry cannot be decoded.
 pub fn stored_marks(logs: &[RecoveredLog]) -> Result<BTreeMap<u64, DiskMark>, Undecodable> {
-    let Some(entry) = last_entry(logs) else {
-        return Ok(BTreeMap::new());
-    };
-    let marks = stored::message::<StoredMarks>("the marks of the disk", entry.data.clone())?.marks;
+    let marks = read(logs)?.marks;
     Ok(marks.into_iter().map(|mark| (mark.node, mark)).collect())
+}
+
+/// Returns the latest trusted time that the node has recorded, in ms since the Unix epoch, or 0.
+pub(crate) fn recorded_time_ms(logs: &[RecoveredLog]) -> Result<u64, Undecodable> {
+    Ok(read(logs)?.trusted_ms)
+}
+
+fn read(logs: &[RecoveredLog]) -> Result<StoredMarks, Undecodable> {
+    let data = last_entry(logs).map(|entry| entry.data.clone());
+    stored::message("the marks of the disk", data.unwrap_or_default())
 }
 
 fn last_entry(logs: &[RecoveredLog]) -> Option<&Entry> {
@@ -159,6 +169,7 @@ impl RollbackCheck {
         let marks = own.into_iter().chain(self.others.values().copied());
         let stored = StoredMarks {
             marks: marks.collect(),
+            trusted_ms: cx.config.health.clock.reading(cx.now.mono_us).trusted_ms,
         };
         let truncate = (self.index > 0).then_some((self.index, TERM));
         self.index += 1;
@@ -200,6 +211,7 @@ impl RollbackCheck {
         let response = PeerMessage::StartCheckResponse(StartCheckResponse {
             nonce: check.nonce,
             known: self.others.get(&from.0).copied(),
+            clock: cx.config.health.clock.reading(cx.now.mono_us),
         });
         cx.send(from, Target::Reactor(0), Lane::Small, response);
     }
@@ -209,6 +221,7 @@ impl RollbackCheck {
         if response.nonce != cx.config.nonce {
             return;
         }
+        (cx.config.health.clock).observe(from, response.clock, None, cx.now.mono_us);
         let known = response.known.filter(|it| it.nonce != cx.config.nonce);
         match known.filter(|known| known.is_after(&self.at_start)) {
             None => drop(cx.registration.confirmed_by.insert(from)),
@@ -269,7 +282,11 @@ mod tests {
         /// Returns whether a peer that knows the node's mark `known` confirms it.
         fn is_confirmed(&mut self, known: Option<DiskMark>) -> bool {
             let nonce = self.cx.config.nonce;
-            let response = StartCheckResponse { nonce, known };
+            let response = StartCheckResponse {
+                nonce,
+                known,
+                ..Default::default()
+            };
             self.check.on_response(&mut self.cx, PEER, response);
             let last = self.cx.outbox.outputs.pop();
             let is_fatal = matches!(last, Some(Output::Fatal(Fatal::DiskRolledBack(_))));
@@ -326,7 +343,7 @@ mod tests {
         let mut node = Node::start(MemoryLog::default(), 1, 11);
         let response = StartCheckResponse {
             nonce: 12,
-            known: None,
+            ..Default::default()
         };
         node.check.on_response(&mut node.cx, PEER, response);
         assert!(!node.check.admits(&node.cx, PEER));

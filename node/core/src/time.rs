@@ -8,7 +8,8 @@ pub struct Now {
     /// A monotonic clock in µs that keeps running while the machine is suspended. Leases depend on
     /// it.
     pub mono_us: u64,
-    /// The wall clock, in ms since the Unix epoch. It may jump.
+    /// The time in ms since the Unix epoch. It may jump. The runtime supplies the wall clock, and a
+    /// reactor replaces that with the [cluster time](crate::clock) before any component sees it.
     pub wall_ms: u64,
 }
 
@@ -31,8 +32,6 @@ pub const LEASE_US: u64 = TICK_US * (ELECTION_TICKS as u64 - 1) - DRIFT_US;
 /// A replica may serve eventually consistent reads for this long after it last had all committed
 /// entries, in µs.
 pub const STALENESS_MAX_US: u64 = 5_000_000;
-/// A peer's wall clock is rejected if it is ahead by more than this, in ms.
-pub const CLOCK_AHEAD_MS: u64 = 500;
 
 /// The hybrid logical clock from which a partition's leader takes timestamps.
 ///

@@ -4,7 +4,7 @@
 //!   frame = version u8 | kind u8 | target u64 BE | body
 //!
 //!   kind 0: Raft messages of many groups. Each reactor picks those of its own groups.
-//!           target = the sender's wall clock, in ms
+//!           target = 0
 //!           body   = repeated ( group u64 BE | sent_at u64 BE | echo u64 BE |
 //!                               length u32 BE | eraftpb.Message )
 //!   kind 1: a message for the reactor that owns group `target`.    body = prost Body
@@ -344,9 +344,6 @@ pub enum PeerMessage {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Body {
-    /// The sender's wall clock, in ms since the Unix epoch.
-    #[prost(uint64, tag = "30")]
-    wall_ms: u64,
     #[prost(
         oneof = "PeerMessage",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17, 18, 26, 27, 28, 29"
@@ -370,6 +367,9 @@ pub struct StartCheckResponse {
     pub nonce: u64,
     #[prost(message, optional, tag = "2")]
     pub known: Option<DiskMark>,
+    /// Gives the node the time before it takes part in any group.
+    #[prost(message, required, tag = "3")]
+    pub clock: health::ClockReading,
 }
 
 /// Tells a partition's leader that a follower is short of memory for its dedup table and intents.
@@ -429,18 +429,9 @@ pub struct FollowerLeaseGrant {
 /// A decoded frame.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Frame {
-    Raft {
-        wall_ms: u64,
-        messages: Vec<RaftMessage>,
-    },
-    Heartbeats {
-        wall_ms: u64,
-        heartbeats: Heartbeats,
-    },
-    Message {
-        wall_ms: u64,
-        kind: PeerMessage,
-    },
+    Raft(Vec<RaftMessage>),
+    Heartbeats(Heartbeats),
+    Message(PeerMessage),
     /// A frame that the sender cannot deliver to `to` itself.
     Relay {
         to: NodeId,
@@ -463,11 +454,8 @@ fn header(version: u8, kind: u8, target: u64, capacity: usize) -> BytesMut {
 }
 
 /// Encodes one message as a frame of the given version.
-pub fn encode(version: u32, target: Target, wall_ms: u64, kind: PeerMessage) -> Bytes {
-    let body = Body {
-        wall_ms,
-        kind: Some(kind),
-    };
+pub fn encode(version: u32, target: Target, kind: PeerMessage) -> Bytes {
+    let body = Body { kind: Some(kind) };
     let (tag, to) = match target {
         Target::Group(group) => (1, group.0),
         Target::Reactor(reactor) => (2, u64::from(reactor)),
@@ -482,11 +470,13 @@ pub fn encode(version: u32, target: Target, wall_ms: u64, kind: PeerMessage) -> 
 #[derive(Debug)]
 pub struct RaftFrame(BytesMut);
 
-impl RaftFrame {
-    pub fn new(wall_ms: u64) -> RaftFrame {
-        RaftFrame(header(crate::version::FIRST as u8, 0, wall_ms, 256))
+impl Default for RaftFrame {
+    fn default() -> RaftFrame {
+        RaftFrame(header(crate::version::FIRST as u8, 0, 0, 256))
     }
+}
 
+impl RaftFrame {
     pub fn push(&mut self, group: GroupId, sent_at: u64, echo: u64, message: &eraftpb::Message) {
         self.0.put_u64(group.0);
         self.0.put_u64(sent_at);
@@ -635,20 +625,13 @@ pub fn decode(frame: &Bytes, is_wanted: impl Fn(GroupId) -> bool) -> Result<Fram
     }
     let mut body = frame.slice(HEADER_BYTES..);
     if to != Target::Every {
-        let body = Body::decode(body)?;
-        let kind = body.kind.ok_or(Error::Empty)?;
-        return Ok(Frame::Message {
-            wall_ms: body.wall_ms,
-            kind,
-        });
+        return Body::decode(body)?
+            .kind
+            .map(Frame::Message)
+            .ok_or(Error::Empty);
     }
-    let wall_ms = (&frame[2..]).get_u64();
     if frame[1] == heartbeats::KIND {
-        let heartbeats = heartbeats::decode(&body, is_wanted)?;
-        return Ok(Frame::Heartbeats {
-            wall_ms,
-            heartbeats,
-        });
+        return heartbeats::decode(&body, is_wanted).map(Frame::Heartbeats);
     }
     let mut messages = Vec::new();
     while !body.is_empty() {
@@ -669,7 +652,7 @@ pub fn decode(frame: &Bytes, is_wanted: impl Fn(GroupId) -> bool) -> Result<Fram
             });
         }
     }
-    Ok(Frame::Raft { wall_ms, messages })
+    Ok(Frame::Raft(messages))
 }
 
 #[cfg(test)]
@@ -687,7 +670,7 @@ mod tests {
             index: 3,
             ..Default::default()
         });
-        let mut frame = RaftFrame::new(77);
+        let mut frame = RaftFrame::default();
         assert!(frame.is_empty());
         frame.push(GroupId(4), 11, 12, &message);
         frame.push(GroupId(5), 13, 14, &message);
@@ -697,11 +680,7 @@ mod tests {
         assert_eq!(receivers(&bytes, 4).unwrap(), [0, 1]);
         assert_eq!(receivers(&bytes, 1).unwrap(), [0]);
         assert!(receivers(&bytes[..bytes.len() - 1], 4).is_err());
-        let Frame::Raft {
-            wall_ms: 77,
-            messages,
-        } = decode(&bytes, |g| g.0 == 5).unwrap()
-        else {
+        let Frame::Raft(messages) = decode(&bytes, |g| g.0 == 5).unwrap() else {
             panic!("expected a Raft frame")
         };
         assert_eq!(
@@ -717,7 +696,7 @@ mod tests {
 
     #[test]
     fn names_frames_without_decoding() {
-        let name = |kind| kind_name(&encode(1, Target::Reactor(0), 5, kind));
+        let name = |kind| kind_name(&encode(1, Target::Reactor(0), kind));
         assert_eq!(name(PeerMessage::Forward(Forward::default())), "request");
         assert_eq!(
             name(PeerMessage::MetaEvents(Default::default())),
@@ -729,7 +708,7 @@ mod tests {
             )),
             "read-lease"
         );
-        assert_eq!(kind_name(&RaftFrame::new(1).finish(1)), "raft");
+        assert_eq!(kind_name(&RaftFrame::default().finish(1)), "raft");
         assert_eq!(kind_name(&[]), "unknown");
     }
 
@@ -742,9 +721,9 @@ mod tests {
             rejected: true,
         };
         let target_group = Target::Group(GroupId(9));
-        let whole = encode(1, target_group, 5, PeerMessage::SnapshotAck(ack.clone()));
+        let whole = encode(1, target_group, PeerMessage::SnapshotAck(ack.clone()));
         assert!(
-            matches!(decode(&whole, |_| true).unwrap(), Frame::Message { wall_ms: 5, kind: PeerMessage::SnapshotAck(a) } if a == ack)
+            matches!(decode(&whole, |_| true).unwrap(), Frame::Message(PeerMessage::SnapshotAck(a)) if a == ack)
         );
         for cut in 0..whole.len() {
             let _ = decode(&whole.slice(..cut), |_| true);

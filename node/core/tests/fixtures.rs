@@ -61,10 +61,10 @@ fn reencode_fixture(what: &str, bytes: &Bytes) -> Vec<u8> {
         }
         Some("frame") => {
             let target = wire::target(bytes).expect(what);
-            let Ok(Frame::Message { wall_ms, kind }) = wire::decode(bytes, |_| true) else {
+            let Ok(Frame::Message(kind)) = wire::decode(bytes, |_| true) else {
                 panic!("{what}: expected a single-message frame");
             };
-            wire::encode(1, target, wall_ms, kind).into()
+            wire::encode(1, target, kind).into()
         }
         _ => panic!("{what}: unknown kind of fixture"),
     }
@@ -232,12 +232,12 @@ fn v1_raft_frame_encoding() {
         ..Default::default()
     };
     let frozen = concat!(
-        "0100000000000000004d", // version, kind, the sender's wall clock
+        "01000000000000000000",                             // version, kind, no target
         "0000000000000004000000000000000b000000000000000c", // group, sent, echoed
         "0000000f",
         "100720093a07100918032201784005"
     );
-    let mut frame = RaftFrame::new(77);
+    let mut frame = RaftFrame::default();
     frame.push(GroupId(4), 11, 12, &message);
     assert_eq!(hex::encode(frame.finish(1)), frozen);
     let read = wire::decode(&hex::decode(frozen).unwrap().into(), |_| true).unwrap();
@@ -247,14 +247,13 @@ fn v1_raft_frame_encoding() {
         echo: 12,
         message,
     }];
-    let wall_ms = 77;
-    assert_eq!(read, Frame::Raft { wall_ms, messages });
+    assert_eq!(read, Frame::Raft(messages));
 }
 
 #[test]
 fn v1_heartbeat_frame_encoding() {
     let frozen = concat!(
-        "0103000000000000004d",             // version, kind, the sender's wall clock
+        "01030000000000000000",             // version, kind, no target
         "000000000000000b0000000000000000", // sent, echoed
         "0000000000000004000000000000000200000000000000030000000000000009", // group, from, to, term
         "0000000000000005",                 // commit
@@ -266,7 +265,7 @@ fn v1_heartbeat_frame_encoding() {
         term: 9,
         commit: 5,
     };
-    let mut frame = HeartbeatFrame::new(77, 11, 0);
+    let mut frame = HeartbeatFrame::new(11, 0);
     frame.push(&heartbeat);
     assert_eq!(hex::encode(frame.finish(1)), frozen);
     let read = wire::decode(&hex::decode(frozen).unwrap().into(), |_| true).unwrap();
@@ -275,11 +274,5 @@ fn v1_heartbeat_frame_encoding() {
         echo: 0,
         heartbeats: vec![heartbeat],
     };
-    assert_eq!(
-        read,
-        Frame::Heartbeats {
-            wall_ms: 77,
-            heartbeats
-        }
-    );
+    assert_eq!(read, Frame::Heartbeats(heartbeats));
 }

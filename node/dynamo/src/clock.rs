@@ -1,4 +1,4 @@
-//! The wall clock for validating signatures and for describing tables and streams.
+//! The wall clock for validating signatures and tokens.
 //!
 //! A signature is valid only for a few minutes around its date, so a healthy node with a wrong
 //! clock would reject every request. This clock therefore follows the median of the local clock and

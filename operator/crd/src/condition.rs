@@ -31,6 +31,8 @@ pub enum ConditionType {
     SplitsBlocked,
     /// Tables report an encryption key that is not used. The condition is absent otherwise.
     EncryptionIgnored,
+    /// Wall clocks are wrong or in doubt. The condition is absent otherwise.
+    ClockSkew,
     /// All peer regions are connected. Only a cluster with `spec.regions` has this condition.
     RegionsReady,
     /// Pods were created from an older template, and their next restart updates them. Kubernetes
@@ -58,7 +60,7 @@ pub enum ConditionType {
 
 impl ConditionType {
     /// The condition types of a `KvCluster`.
-    pub const OF_CLUSTERS: [Self; 16] = [
+    pub const OF_CLUSTERS: [Self; 17] = [
         Self::Ready,
         Self::Progressing,
         Self::Degraded,
@@ -71,6 +73,7 @@ impl ConditionType {
         Self::HotKey,
         Self::SplitsBlocked,
         Self::EncryptionIgnored,
+        Self::ClockSkew,
         Self::RegionsReady,
         Self::RestartPending,
         Self::Paused,
@@ -311,6 +314,12 @@ reasons! {
     ReplicaLimitReached,
     /// SplitsBlocked: no split is blocked by the replica limit.
     NoBlockedSplits,
+    /// ClockSkew: the clocks of most nodes have stepped forward, and the cluster has not followed.
+    ClocksStepped,
+    /// ClockSkew: the clocks of some nodes differ from those of the others.
+    ClocksDiffer,
+    /// ClockSkew: all nodes have started at a later time than they had recorded.
+    TimeUnconfirmed,
     /// EncryptionIgnored: tables have a KMS key in their `SSESpecification`.
     KmsKeyNotUsed,
     /// RegionsReady: every peer region is connected.

@@ -100,6 +100,12 @@ pub struct KvClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub background: Option<Background>,
 
+    /// How a leader proves that a strongly consistent read is current. `Lease` needs no message,
+    /// but assumes that no machine's monotonic clock stands still, as that of a paused virtual
+    /// machine can. `Quorum` asks a majority of the replicas, and trusts no clock. Default: Lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consistent_reads: Option<ConsistentReads>,
+
     /// How often the replicas are compared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scrub: Option<Scrub>,
@@ -437,6 +443,16 @@ pub struct Background {
     /// finishes the work sooner and raises the latency of a busy cluster. Default: 25.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guaranteed_share_percent: Option<i32>,
+}
+
+/// How a leader proves that a strongly consistent read is current.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
+pub enum ConsistentReads {
+    /// With a lease, which is timed by its monotonic clock.
+    #[default]
+    Lease,
+    /// With a round of messages to a majority of the replicas.
+    Quorum,
 }
 
 /// The periodic scrub, which verifies the checksums of all data and compares the replicas.

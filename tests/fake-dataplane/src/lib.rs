@@ -49,7 +49,7 @@ pub struct Model {
     pub revision: u64,
     pub replication_factor: u32,
     /// All settings except the replication factor and the capacity, as they were last configured.
-    pub settings: (u64, u64, u32, u64, Vec<String>, bool, bool, u32, u64),
+    pub settings: (u64, u64, u32, u64, Vec<String>, bool, bool, u32, u64, bool),
     /// The enforcement, and the table limits for reads and writes.
     pub capacity: (i32, u64, u64),
     pub nodes: BTreeMap<u64, Peer>,
@@ -137,6 +137,7 @@ impl Model {
             split_paused,
             background_share_percent,
             scrub_interval_ms,
+            quorum_reads,
         ) = self.settings.clone();
         let nodes = self.nodes.iter().map(|(&id, peer)| {
             let [peer_address, dynamo_address, kv_address] = peer.addresses.clone();
@@ -186,6 +187,7 @@ impl Model {
                 split_paused,
                 background_share_percent,
                 scrub_interval_ms,
+                quorum_reads,
                 enforcement: self.capacity.0,
                 table_read_units_max: self.capacity.1,
                 table_write_units_max: self.capacity.2,
@@ -314,6 +316,7 @@ impl Model {
                     settings.split_paused,
                     settings.background_share_percent,
                     settings.scrub_interval_ms,
+                    settings.quorum_reads,
                 );
                 self.capacity = (
                     settings.enforcement,

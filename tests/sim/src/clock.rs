@@ -7,6 +7,8 @@ use kv_core::time::Now;
 
 /// The wall clock at simulated time 0, in ms since the Unix epoch.
 const WALL_START_MS: i64 = 1_700_000_000_000;
+/// A time that no run reaches, but that a clock passes if it steps by a day, in Unix seconds.
+pub const FAR_FUTURE_S: u64 = WALL_START_MS as u64 / 1000 + 6 * 3600;
 const MILLION: u64 = 1_000_000;
 
 /// The clocks of one machine.
@@ -52,6 +54,11 @@ impl Clock {
     /// Sets the error of the wall clock.
     pub fn set_wall_offset(&mut self, offset_ms: i64) {
         self.wall_offset_ms = offset_ms;
+    }
+
+    /// Returns whether the wall clock is beyond [`FAR_FUTURE_S`].
+    pub fn is_far_ahead(&self, at_us: u64) -> bool {
+        self.now(at_us).wall_ms / 1000 > FAR_FUTURE_S
     }
 
     pub fn mono_us(&self, at_us: u64) -> u64 {

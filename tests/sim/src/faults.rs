@@ -48,7 +48,12 @@ impl World {
                 self.node(node).clock.drift(at, ppm);
             }
             Fault::WallClockOffset { node, offset_ms } => {
-                self.node(node).clock.set_wall_offset(offset_ms)
+                self.node(node).clock.set_wall_offset(offset_ms);
+                let ahead = self
+                    .nodes
+                    .iter()
+                    .filter(|it| it.clock.is_far_ahead(self.at_us));
+                self.invariants.were_clocks_ahead |= ahead.count() > 1;
             }
             Fault::Heal => self.heal(),
             other => self.inject_other(other),

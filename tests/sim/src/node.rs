@@ -41,6 +41,8 @@ const TOMBSTONE_MS: u64 = 8_000;
 /// The retention of streams. It barely exceeds how far back a client reads, so that change logs are
 /// truncated in a run.
 const STREAM_VISIBLE_MS: u64 = 5_000;
+/// The wait after a step of the clocks, in µs. A sixth of it exceeds the duration of any step.
+const CLOCK_WAIT_US: u64 = 90_000_000;
 /// The interval between TTL scans.
 const EXPIRE_US: u64 = 100_000;
 /// The phases of a vector index build. Each is long enough for a fault to occur in it.
@@ -227,6 +229,11 @@ impl Node {
         Ok(logs)
     }
 
+    /// Returns the monotonic clock and the cluster time.
+    pub fn now(&self, at_us: u64) -> kv_core::time::Now {
+        self.health.clock.now(self.clock.now(at_us))
+    }
+
     /// Limits that are low enough for a short run to reach them. A limit of 0 in the plan selects
     /// the default.
     fn tuning(&self) -> Tuning {
@@ -246,6 +253,7 @@ impl Node {
                 ms => ms,
             },
             scrub_step_bytes: 2_000,
+            clock_wait_us: CLOCK_WAIT_US,
             index_phases: VECTOR_PHASES,
             hot_requests: HOT_REQUESTS,
             dedup_entries_max: match self.dedup_entries_max {

@@ -77,11 +77,7 @@ impl World {
             self.invariants.restart_locks.on_released(restart_lock);
         }
         let ttl_ms = if lasts { FOREVER_MS } else { SHORT_MS };
-        let expires_ms = self.nodes[contact as usize - 1]
-            .clock
-            .now(self.at_us)
-            .wall_ms
-            + ttl_ms;
+        let expires_ms = self.nodes[contact as usize - 1].now(self.at_us).wall_ms + ttl_ms;
         self.restarts.tokens += 1;
         let token = self.restarts.tokens;
         let at_us = self.at_us;

@@ -12,6 +12,7 @@ pub const FAULTS_END_US: u64 = 44_000_000;
 const SECOND: u64 = 1_000_000;
 /// A wall clock error so large that every partition rejects the resulting deadlines, in ms.
 const LARGE_SKEW_MS: i64 = 200_000;
+const DAY_MS: i64 = 86_400_000;
 /// The time by which other nodes have joined the first one.
 const BOOTSTRAPPED_US: u64 = 2 * SECOND;
 /// The downtime after which a node is marked failed, in runs that enable this, in ms. Temporary
@@ -306,6 +307,7 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         0
     };
     add_copies(seed, nodes, &mut faults);
+    add_clock_steps(seed, nodes, &mut faults);
     faults.retain(|(at, _)| *at < FAULTS_END_US);
     faults.push((FAULTS_END_US, Fault::Heal));
     faults.sort_by_key(|(at, _)| *at);
@@ -410,6 +412,24 @@ fn add_copies(seed: u64, nodes: u64, faults: &mut Vec<(u64, Fault)>) {
         let node = 1 + random.below(nodes);
         let at = random.between(BOOTSTRAPPED_US, FAULTS_END_US - 4 * SECOND);
         faults.push((at, Fault::RunCopy { node }));
+    }
+}
+
+/// Sets the wall clocks of one, some or all nodes a day ahead for a few seconds. It uses a separate
+/// generator.
+fn add_clock_steps(seed: u64, nodes: u64, faults: &mut Vec<(u64, Fault)>) {
+    let mut random = Random::new(seed ^ 0x73_7465_7073);
+    let stepped = [0, 1, nodes / 2 + 1, nodes][random.below(4) as usize];
+    let (first, at) = (
+        random.below(nodes),
+        random.between(8 * SECOND, FAULTS_END_US - 8 * SECOND),
+    );
+    for node in (0..stepped).map(|n| 1 + (first + n) % nodes) {
+        let begins = at + random.below(SECOND);
+        let ends = begins + random.between(2 * SECOND, 6 * SECOND);
+        for (at, offset_ms) in [(begins, DAY_MS), (ends, 0)] {
+            faults.push((at, Fault::WallClockOffset { node, offset_ms }));
+        }
     }
 }
 

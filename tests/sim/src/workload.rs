@@ -457,8 +457,10 @@ impl Workload {
         // The item has expired according to every clock, however skewed.
         let expired = encode([pk(), (EXPIRY, number(now_s.saturating_sub(10_000)))]);
         let mut items = vec![expired];
-        if self.next_tag.is_multiple_of(2) {
-            items.push(encode([pk()]));
+        match self.next_tag % 4 {
+            0 => items.push(encode([pk()])),
+            2 => items.push(encode([pk(), (EXPIRY, number(crate::clock::FAR_FUTURE_S))])),
+            _ => {}
         }
         let writes = items.into_iter().map(|item| {
             Operation::Write(Write {

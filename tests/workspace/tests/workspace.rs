@@ -275,6 +275,7 @@ fn documents_name_files_that_exist() {
         "CONTRIBUTING.md",
         "docs/architecture/access.md",
         "docs/architecture/admission.md",
+        "docs/architecture/clocks.md",
         "docs/architecture/dynamodb-api.md",
         "docs/architecture/indexes-and-streams.md",
         "docs/architecture/metadata.md",

@@ -212,6 +212,12 @@ spec:
                     maxProperties: 256
                     type: object
                 type: object
+              consistentReads:
+                description: How a leader proves that a strongly consistent read is current.
+                enum:
+                - Lease
+                - Quorum
+                type: string
               disruption:
                 description: Disruption allowed during planned restarts and evictions.
                 properties:
@@ -3240,7 +3246,7 @@ spec:
                 type: integer
               conditions:
                 default: []
-                description: 'Conditions of the cluster: Ready, Progressing, Degraded, DataLost, DataInconsistent, HotKey, SplitsBlocked and, on Kubernetes, RestartPending and FaultTolerant. A cluster with `spec.regions` also has RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap. One with authentication or client TLS also has AccessReady. Reconciling, Stalled, Paused, Hibernated and EncryptionIgnored are present only when they apply. A hibernated cluster has no Ready.'
+                description: 'Conditions of the cluster: Ready, Progressing, Degraded, DataLost, DataInconsistent, HotKey, SplitsBlocked and, on Kubernetes, RestartPending and FaultTolerant. A cluster with `spec.regions` also has RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap. One with authentication or client TLS also has AccessReady. Reconciling, Stalled, Paused, Hibernated, ClockSkew and EncryptionIgnored are present only when they apply. A hibernated cluster has no Ready.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -3507,8 +3513,16 @@ spec:
                       nullable: true
                       type: integer
                     state:
-                      default: ''
+                      default: Unknown
                       description: 'State of the region. `Up`: connected. `Connecting`: not reached yet. `Down`: unreachable. `Suspended`: no changes are retained for it, and it catches up by a scan. `Diverged`: it or this region has started from older volumes. `Unconfigured`: its address or its CA is unknown. `Unknown`: the nodes of this cluster have not reported.'
+                      enum:
+                      - Up
+                      - Connecting
+                      - Down
+                      - Suspended
+                      - Diverged
+                      - Unconfigured
+                      - Unknown
                       type: string
                     tables:
                       default: 0

@@ -396,18 +396,30 @@ groups:
         so tombstones accumulate. Look for a node that is down, unreachable or out of disk space.
       runbook_url: docs/runbooks/alerts.md#ringkvantientropystalled
   - alert: RingkvClockSkew
-    # A node whose clock is half a second ahead leads no partitions.
     expr: abs(ringkv_clock_offset_seconds) > 1
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: The clock of node {{ $labels.namespace }}/{{ $labels.pod }} is out of sync
       description: >-
-        The clock differs from the majority of nodes by {{ $value | humanizeDuration }}, so the node
-        returns wrong timestamps. A node whose clock is ahead leads no partitions, which adds load
-        to the others. Check the time synchronization of its Kubernetes node (`timedatectl`,
-        `chronyc tracking`).
+        The clock differs from the majority of nodes by {{ $value | humanizeDuration }}. The node
+        ignores it, but further wrong clocks could form a majority. Check the time synchronization
+        of its Kubernetes node (`timedatectl`, `chronyc tracking`).
+      condition: ClockSkew ClocksDiffer
       runbook_url: docs/runbooks/alerts.md#ringkvclockskew
+  - alert: RingkvClocksStepped
+    # The delay after a restart of all nodes ends within ten minutes.
+    expr: max by (namespace, ringkv_cluster) (ringkv_clock_deletion_delay_seconds) > 60
+    for: 12m
+    labels: {severity: critical}
+    annotations:
+      summary: The clocks of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} have stepped forward
+      description: >-
+        The clocks of most nodes have stepped forward by {{ $value | humanizeDuration }}. One hour
+        after the step, TTL and retention delete data by the new time. If that time is wrong,
+        correct the clocks now.
+      condition: ClockSkew ClocksStepped
+      runbook_url: docs/runbooks/alerts.md#ringkvclocksstepped
   - alert: RingkvCertificateExpiringSoon
     # Certificates are renewed in the last third of their validity, which is one year by default.
     expr: ringkv_peer_certificate_expiry_timestamp_seconds - time() < 3 * 86400

@@ -3,7 +3,7 @@
 //! Queues are limited per partition, so that one hot partition cannot take all of a node. Memory
 //! is limited per node, because a node may hold thousands of partitions.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::capacity::Quotas;
 use super::{Charge, Throttle, Usage};
@@ -43,8 +43,6 @@ pub struct AdmissionState {
     /// The backlog of the engines that must store a write throttles it. This depends on the
     /// partition, so only the result of `Context::admission_of` has it set.
     pub is_engine_behind: bool,
-    /// This node's wall clock is far ahead of its peers' clocks.
-    pub clock_ahead: bool,
     /// The maximum number of request IDs in a partition's dedup table.
     pub dedup_entries_max: usize,
 }
@@ -55,7 +53,6 @@ impl Default for AdmissionState {
             reject_writes: false,
             reject_entries: false,
             is_engine_behind: false,
-            clock_ahead: false,
             dedup_entries_max: DEDUP_ENTRIES_MAX,
         }
     }
@@ -180,8 +177,6 @@ pub struct Controller {
     throttled: [AtomicU64; Throttle::ALL.len()],
     /// The capacity of the tables.
     pub quotas: Quotas,
-    /// See [`Self::median_clock_ms`]. It is `i64::MIN` while that is unknown.
-    median_clock_ms: AtomicI64,
 }
 
 impl Default for Controller {
@@ -198,19 +193,7 @@ impl Controller {
             usage: Default::default(),
             throttled: Default::default(),
             quotas: Quotas::default(),
-            median_clock_ms: AtomicI64::new(i64::MIN),
         }
-    }
-
-    /// How far the median wall clock of the nodes is ahead of the monotonic clock, in ms, according
-    /// to reactor 0. That reactor hears from a peer before the node serves, and others may not.
-    pub fn median_clock_ms(&self) -> Option<i64> {
-        Some(self.median_clock_ms.load(Ordering::Relaxed)).filter(|ms| *ms != i64::MIN)
-    }
-
-    pub fn set_median_clock_ms(&self, ms: Option<i64>) {
-        self.median_clock_ms
-            .store(ms.unwrap_or(i64::MIN), Ordering::Relaxed);
     }
 
     // ---- Decisions ----

@@ -123,11 +123,6 @@ pub(super) trait Job {
     fn batches_max(&self) -> usize {
         1
     }
-
-    /// Whether the job deletes data by age. It then pauses while the node's clock is ahead.
-    fn deletes_by_age(&self) -> bool {
-        false
-    }
 }
 
 /// The requests that a job derives from one read.

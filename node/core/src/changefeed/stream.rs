@@ -41,7 +41,7 @@ impl Job for Trim {
         read: RowsResponse,
     ) -> Result<Plan, PlanError> {
         let done = tasks.get(&id).ok_or(PlanError::NotReady)?.ahead();
-        let until_ms = cx.now.wall_ms.saturating_sub(cx.config.tuning.stream_ms);
+        let until_ms = cx.trusted_ms().saturating_sub(cx.config.tuning.stream_ms);
         let (_, next) = changes_until(&read, until_ms, done)?;
         let oldest = read.rows.first().map(stored::change).transpose()?;
         let oldest_ms = oldest.map_or(0, |change| HlcTimestamp(change.timestamp).wall_ms());
@@ -49,10 +49,6 @@ impl Job for Trim {
             operations: Vec::new(),
             next: next.with_idle_pause(until_due_us(oldest_ms, until_ms)),
         })
-    }
-
-    fn deletes_by_age(&self) -> bool {
-        true
     }
 }
 
@@ -66,11 +62,6 @@ fn until_due_us(made_ms: u64, until_ms: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::changefeed::fixtures::{GROUP, WALL_MS, consumer, leader};
-    use crate::context::clocks::PeerClock;
-    use crate::context::io::Output;
-    use crate::ids::NodeId;
-    use crate::partition::consumers::ConsumerKind;
 
     #[test]
     fn trim_waits_until_oldest_change_is_due() {
@@ -79,30 +70,5 @@ mod tests {
         assert_eq!(until_due_us(100_000, 0), 100_000_000);
         assert_eq!(until_due_us(1_000_000_000, 0), TRIM_MAX_US);
         assert_eq!(until_due_us(0, 0), GC_PAUSE_US);
-    }
-
-    const HOUR_MS: u64 = 3_600_000;
-
-    #[test]
-    fn does_not_trim_while_clock_is_ahead() {
-        let mut reactor = leader(vec![consumer(9, ConsumerKind::Stream)]);
-        for node in [2, 3] {
-            let clock = PeerClock {
-                ahead_ms: WALL_MS as i64,
-                is_upper_bound: true,
-                at_us: reactor.cx.now.mono_us,
-            };
-            reactor.cx.clocks.by_node.insert(NodeId(node), clock);
-        }
-        let right_ms = reactor.cx.now.wall_ms;
-        let mut reads = |wall_ms| {
-            reactor.cx.now.wall_ms = wall_ms;
-            reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
-            let out = std::mem::take(&mut reactor.cx.outbox.outputs);
-            let reads = |output: &&Output| matches!(output, Output::Read { .. });
-            out.iter().filter(reads).count()
-        };
-        assert_eq!(reads(right_ms + HOUR_MS), 0);
-        assert_eq!(reads(right_ms), 1);
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct Expire;
 impl Job for Expire {
     fn next_read(&self, cx: &Context, partition: &Partition, at: &Bytes) -> Option<Rows> {
         let ttl = partition.definition()?.record.ttl.as_ref()?;
-        let now_s = cx.now.wall_ms / 1000;
+        let now_s = cx.trusted_ms() / 1000;
         let uptime_s = cx.ticks * TICK_US / 1_000_000;
         Some(Rows {
             max_rows: EXPIRE_ROWS,
@@ -102,10 +102,6 @@ impl Job for Expire {
 
     fn work(&self) -> Option<Work> {
         Some(Work::Expiry)
-    }
-
-    fn deletes_by_age(&self) -> bool {
-        true
     }
 }
 

@@ -194,9 +194,7 @@ impl ChangefeedWorker {
         // A deposed leader must not send entries that a successor has already sent, and whose
         // tombstones it has purged.
         let replica = cx.replicas.get(&id.group);
-        if !replica.is_some_and(|r| r.group.has_recent_quorum(now))
-            || !self.may_delete_by_age(cx, id.job)
-        {
+        if !replica.is_some_and(|r| r.group.has_recent_quorum(now)) {
             return;
         }
         let partition = cx.replicas.leading(id.group);
@@ -237,16 +235,6 @@ impl ChangefeedWorker {
         });
     }
 
-    /// Whether the wall clock can be trusted, for a job that deletes data by age. The clock may
-    /// have jumped since the last tick.
-    fn may_delete_by_age(&mut self, cx: &mut Context, job: JobKind) -> bool {
-        if !job_of(job).deletes_by_age() {
-            return true;
-        }
-        cx.compare_clocks();
-        !cx.admission.state.clock_ahead
-    }
-
     /// Handles the rows that a task has read.
     pub fn on_read(&mut self, cx: &mut Context, read: u64, group: GroupId, result: ReadResult) {
         if let Some((id, memory)) = self.tasks.reads.remove(&read) {
@@ -270,11 +258,7 @@ impl ChangefeedWorker {
         task.reads = false;
         let (read_started_at, has_failed) = (task.read_started_at, task.failed);
         let rows = match result {
-            ReadResult::Response(Response::Rows(rows))
-                if !has_failed && self.may_delete_by_age(cx, id.job) =>
-            {
-                rows
-            }
+            ReadResult::Response(Response::Rows(rows)) if !has_failed => rows,
             _ => return self.fail_task(cx, id),
         };
         let Some((_, partition)) = cx.replicas.leading(group) else {

@@ -90,6 +90,8 @@ pub struct Tuning {
     pub low_space_backoff_us: u64,
     /// The length of the first probation of a node that was unhealthy, in µs.
     pub probation_us: u64,
+    /// How long the majority's clocks must show a later time before the cluster follows, in µs.
+    pub clock_wait_us: u64,
     /// The time between two scrubs unless the cluster's settings have one, in ms.
     pub scrub_interval_ms: u64,
     /// The size of the rows that a scrub compares in one step, in bytes.
@@ -113,6 +115,7 @@ impl Default for Tuning {
             balance_delay_us: BALANCE_DELAY_US,
             low_space_backoff_us: 300_000_000,
             probation_us: 30_000_000,
+            clock_wait_us: 3_600_000_000,
             scrub_interval_ms: 7 * 24 * 3600 * 1000,
             scrub_step_bytes: 2 << 20,
             regions: RegionTuning::default(),

@@ -92,8 +92,6 @@ impl Context {
     pub fn leader_eviction_reason(&self) -> Option<Reason> {
         if self.is_shutting_down {
             Some(Reason::Shutdown)
-        } else if self.admission.state.clock_ahead {
-            Some(Reason::ClockSkew)
         } else if self.admission.state.reject_writes {
             Some(Reason::LowDiskSpace)
         } else {

@@ -17,10 +17,8 @@
 //! | [`partitions`] | Calls into partitions, their effects and their read delegates. |
 //! | [`requests`] | Requests through the gateway. |
 //! | [`reservations`] | The key ranges that the node's replicas have reserved. |
-//! | [`clocks`] | The wall clocks of other nodes. |
 
 pub mod admission;
-pub mod clocks;
 pub mod combine;
 pub mod config;
 pub mod counts;
@@ -39,7 +37,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use self::admission::Admission;
-use self::clocks::PeerClocks;
 use self::config::Config;
 use self::counts::Counts;
 use self::log_batch::LogBatch;
@@ -61,7 +58,7 @@ use crate::wire::reactor_of;
 pub struct Context {
     // What components only read.
     pub config: Config,
-    /// The time of the current step.
+    /// The time of the current step, by the cluster's clock.
     pub now: Now,
     pub ticks: u64,
     pub steps: u64,
@@ -69,7 +66,6 @@ pub struct Context {
 
     // The condition of the node.
     pub registration: Registration,
-    pub clocks: PeerClocks,
     pub admission: Admission,
     /// The health of this node and of its links, as of the last tick.
     pub health: Arc<Assessment>,
@@ -124,7 +120,6 @@ impl Context {
             steps: 0,
             view: Arc::default(),
             registration: Registration::default(),
-            clocks: PeerClocks::default(),
             admission: Admission::new(&config, now),
             health: Arc::default(),
             is_shutting_down: false,
@@ -138,6 +133,12 @@ impl Context {
             counts: Counts::default(),
             config,
         }
+    }
+
+    /// A time that has certainly passed, in ms since the Unix epoch. Anything that deletes data by
+    /// its age must use this time instead of `now`.
+    pub fn trusted_ms(&self) -> u64 {
+        self.config.health.clock.trusted_ms(self.now)
     }
 
     /// Whether a group belongs to this reactor.

@@ -90,7 +90,7 @@ impl Context {
             self.outbox.push(Output::Send {
                 to,
                 lane,
-                frame: wire::encode(self.outbox.version, target, self.now.wall_ms, kind),
+                frame: wire::encode(self.outbox.version, target, kind),
             });
         }
     }
@@ -178,11 +178,7 @@ impl Context {
         if message.get_msg_type() == MessageType::MsgAppend {
             self.outbox.piggyback.cancel(to, id);
         }
-        let frame = self
-            .outbox
-            .frames
-            .entry(to)
-            .or_insert_with(|| RaftFrame::new(now.wall_ms));
+        let frame = self.outbox.frames.entry(to).or_default();
         frame.push(id, sent_at, echo, &message);
         if frame.len() >= RAFT_FRAME_BYTES
             && let Some(full) = self.outbox.frames.remove(&to)

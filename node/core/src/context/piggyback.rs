@@ -101,9 +101,7 @@ impl Piggyback {
             .extract_if(.., |(to, _), _| is_due || receivers.contains(to));
         for ((to, group), delayed) in due {
             let (sent_at, echo) = delayed.lease_times;
-            let frame = frames
-                .entry(to)
-                .or_insert_with(|| RaftFrame::new(now.wall_ms));
+            let frame = frames.entry(to).or_default();
             frame.push(group, sent_at, echo, &delayed.message);
         }
         if self.delayed.is_empty() {

@@ -155,6 +155,7 @@ impl Replica {
         if let Some(partition) = self.partition_mut() {
             let table = state.tables.get_shared(&partition.state.table);
             partition.update_definition(table, state.revision());
+            partition.trusts_leases = state.trusts_leases();
         }
     }
 
@@ -373,7 +374,12 @@ impl Context {
         } else {
             partition.state.range_version
         });
-        delegate.set_lease(until.max(replica.group.follower_lease_until()));
+        let lease_until = until.max(replica.group.follower_lease_until());
+        delegate.set_lease(if self.view.state.trusts_leases() {
+            lease_until
+        } else {
+            0
+        });
         delegate.set_caught_up_at(replica.group.caught_up_at(self.now));
         if !guarded {
             replica.guarded_at = None;

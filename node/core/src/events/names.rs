@@ -55,7 +55,6 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     Cancelled,
-    ClockSkew,
     Completed,
     Error,
     FellBehind,
@@ -285,7 +284,6 @@ impl Kind {
             Kind::LeaderTransferred => vec![
                 Reason::Shutdown,
                 Reason::LowDiskSpace,
-                Reason::ClockSkew,
                 Reason::Unhealthy,
                 Reason::MembershipChange,
                 Reason::LeaderBalancing,
@@ -362,7 +360,6 @@ impl Reason {
     pub fn name(self) -> &'static str {
         match self {
             Reason::Cancelled => "cancelled",
-            Reason::ClockSkew => "clock_skew",
             Reason::Completed => "completed",
             Reason::Error => "error",
             Reason::FellBehind => "fell_behind",

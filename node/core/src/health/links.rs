@@ -8,9 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Assessment, REPORTED_AFTER_US};
+use crate::clock::ClusterClock;
 use crate::ids::NodeId;
 use crate::store::backlog::Pressure;
-use crate::wire::health::{Measures, Probe};
+use crate::wire::health::{ClockReading, Measures, Probe};
 
 /// The minimum interval between rounds, in µs.
 const ROUND_US: u64 = 400_000;
@@ -85,7 +86,8 @@ impl Links {
         }
     }
 
-    pub fn on_probe(&mut self, from: NodeId, probe: Probe, now_us: u64) {
+    /// Records a probe, and passes its reading on to `clock`.
+    pub fn on_probe(&mut self, from: NodeId, probe: Probe, clock: &ClusterClock, now_us: u64) {
         let Some(link) = self.links.get_mut(&from) else {
             return;
         };
@@ -97,15 +99,16 @@ impl Links {
             // The peer has restarted, which explains its silence.
             (link.silences, link.late) = (0, 0);
         }
+        let mut trip_us = None;
         if let Some(age) = self.round.checked_sub(probe.echo) {
             link.echoed = link.echoed.max(probe.echo);
             let began_us = usize::try_from(age)
                 .ok()
                 .and_then(|it| self.began_us.get(it));
-            let trip_us =
-                began_us.map(|it| now_us.saturating_sub(it.saturating_add(probe.held_us)));
+            trip_us = began_us.map(|it| now_us.saturating_sub(it.saturating_add(probe.held_us)));
             link.late |= u32::from(trip_us >= Some(LATE_US));
         }
+        clock.observe(from, probe.clock, trip_us, now_us);
         (link.probe, link.arrived_us) = (Some((probe, self.round)), now_us);
     }
 
@@ -143,6 +146,7 @@ impl Links {
         measures: Measures,
         is_avoided: bool,
         is_on_probation: bool,
+        clock: ClockReading,
         now_us: u64,
     ) -> impl Iterator<Item = (NodeId, Probe)> {
         let bad = self.links.iter().filter(|(_, it)| it.is_bad(self.round));
@@ -156,6 +160,7 @@ impl Links {
                 is_avoided,
                 is_on_probation,
                 bad_links: bad_links.clone(),
+                clock,
             };
             (*peer, probe)
         })

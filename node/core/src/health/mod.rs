@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 
 use self::delays::Delays;
 use self::links::Links;
+use crate::clock::ClusterClock;
 use crate::events::{Event, Kind, Reason};
 use crate::ids::NodeId;
 use crate::meta::View;
@@ -189,6 +190,8 @@ pub enum MonitorAction {
 /// The health monitor of a node. All its threads share it.
 #[derive(Debug)]
 pub struct Monitor {
+    /// The probes carry its readings.
+    pub clock: ClusterClock,
     node: NodeId,
     seeds: Vec<NodeId>,
     delays: Mutex<Delays>,
@@ -205,6 +208,7 @@ impl Monitor {
     /// that has recovered is still avoided for `probation_us`.
     pub fn new(node: NodeId, incarnation: u64, seeds: Vec<NodeId>, probation_us: u64) -> Monitor {
         Monitor {
+            clock: ClusterClock::default(),
             node,
             seeds,
             delays: Mutex::default(),
@@ -255,7 +259,7 @@ impl Monitor {
     }
 
     pub fn on_probe(&self, from: NodeId, probe: Probe, now_us: u64) {
-        self.links.lock().on_probe(from, probe, now_us);
+        self.links.lock().on_probe(from, probe, &self.clock, now_us);
     }
 
     /// Records that a peer's host has refused a connection. The network works then, and the peer's
@@ -265,12 +269,14 @@ impl Monitor {
     }
 
     /// Updates the assessment. Call it once per [tick](crate::time::TICK_US). `read_us` is the age
-    /// of the oldest engine read in progress, or 0.
+    /// of the oldest engine read in progress, or 0. `now` has the wall clock, not the cluster time.
     pub fn tick(&self, view: &View, read_us: u64, now: Now) -> Vec<MonitorAction> {
         let now_us = now.mono_us;
         let mut measures = self.delays.lock().sample(read_us, now_us);
         let (mut links, mut history) = (self.links.lock(), self.history.lock());
         let is_due = links.advance(|| self.peers(view), now_us);
+        let members = view.state.is_loaded().then(|| self.peers(view).len() + 1);
+        self.clock.update(members, now);
         measures.link_failures = links.typical_failures();
         measures.engine_pressure = self.engine_backlog().pressure().0;
         let peers: Vec<Measures> = links.measures().collect();
@@ -295,7 +301,8 @@ impl Monitor {
         let events = self.events(view, &self.assessment(), &new).into_iter();
         let mut actions: Vec<_> = events.map(Box::new).map(MonitorAction::Event).collect();
         if is_due {
-            let probes = links.probes(measures, is_avoided, is_on_probation, now_us);
+            let clock = self.clock.reading(now_us);
+            let probes = links.probes(measures, is_avoided, is_on_probation, clock, now_us);
             actions.extend(probes.map(|(to, probe)| MonitorAction::Send(to, probe.frame())));
         }
         let disk_stall_us = measures.syncs.stall_us.max(measures.reads.stall_us);

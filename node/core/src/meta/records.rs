@@ -96,6 +96,9 @@ pub struct Settings {
     /// The time from the end of one scrub to the start of the next, in ms. 0 means seven days.
     #[prost(uint64, tag = "90")]
     pub scrub_interval_ms: u64,
+    /// Whether a quorum confirms every strongly consistent read, so that none depends on a clock.
+    #[prost(bool, tag = "91")]
+    pub quorum_reads: bool,
 }
 
 /// The capacity limits that throttle requests. Usage is metered in every mode.
@@ -130,7 +133,7 @@ pub struct RestartLock {
     /// The incarnation of the node that may be stopped.
     #[prost(uint64, tag = "2")]
     pub incarnation: u64,
-    /// The expiry time by the metadata leader's wall clock, in ms since the Unix epoch.
+    /// The expiry time by the cluster time, in ms since the Unix epoch.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
     /// A human-readable description of the requester.

@@ -139,7 +139,7 @@ pub struct ChecksumResponse {
 /// A command with the time of its request.
 #[derive(Clone, PartialEq, Message)]
 pub struct ScrubChange {
-    /// The requester's wall clock, in ms since the Unix epoch.
+    /// The requester's cluster time, in ms since the Unix epoch.
     #[prost(uint64, tag = "1")]
     pub at_ms: u64,
     /// The latest pass that the requester knows. A start or an end is rejected with `Stale` if

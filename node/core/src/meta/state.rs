@@ -77,6 +77,15 @@ pub(super) fn reject<T>(rejection: MetaRejection, message: impl Into<String>) ->
 }
 
 impl MetaState {
+    /// Whether a lease suffices for a strongly consistent read.
+    pub fn trusts_leases(&self) -> bool {
+        !self
+            .cluster
+            .settings
+            .as_ref()
+            .is_some_and(|it| it.quorum_reads)
+    }
+
     /// Returns the initial state of a cluster. `nodes` must have ids, names, zones, hosts,
     /// addresses and tokens. The metadata voters are chosen from them in order of id, spread over
     /// zones.

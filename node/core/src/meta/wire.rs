@@ -231,7 +231,7 @@ pub struct SetAutoScaling {
 pub struct ScaleUnits {
     #[prost(message, repeated, tag = "1")]
     pub changes: Vec<UnitsChange>,
-    /// The metadata leader's wall clock, in ms since the Unix epoch.
+    /// The metadata leader's cluster time, in ms since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub at_ms: u64,
 }
@@ -295,8 +295,7 @@ pub struct IndexId {
 pub struct EndTable {
     #[prost(uint64, tag = "1")]
     pub table: u64,
-    /// The time at which the stream ends by the metadata leader's wall clock, in ms since the Unix
-    /// epoch.
+    /// The time at which the stream ends by the cluster time, in ms since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub at_ms: u64,
 }
@@ -444,7 +443,7 @@ pub struct NodeChange {
     pub node: u64,
     #[prost(enumeration = "NodeEvent", tag = "2")]
     pub event: i32,
-    /// The metadata leader's wall clock, in ms since the Unix epoch.
+    /// The metadata leader's cluster time, in ms since the Unix epoch.
     #[prost(uint64, tag = "3")]
     pub at_ms: u64,
     /// For a drain: the node's zone is being removed, so replicas may share one of the other zones.
@@ -491,8 +490,7 @@ pub struct AcquireRestartLock {
     /// Grants the restart lock even if a group loses its quorum during the restart.
     #[prost(bool, tag = "2")]
     pub allow_unavailable: bool,
-    /// The wall clock of the deciding metadata leader, in ms since the Unix epoch. The leader sets
-    /// it.
+    /// The cluster time of the deciding leader, in ms since the Unix epoch. The leader sets it.
     #[prost(uint64, tag = "3")]
     pub now_ms: u64,
 }

@@ -13,6 +13,8 @@ use crate::time::Now;
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     pub now: Now,
+    /// A time that has certainly passed, in ms since the Unix epoch.
+    pub trusted_ms: u64,
     pub phases: IndexPhases,
     /// The retention of stream records, in ms.
     pub stream_ms: u64,
@@ -207,7 +209,7 @@ impl Metadata {
     pub fn housekeeping(&mut self, group: &mut RaftGroup, drop_tables: bool, timing: &Timing) {
         let revision = self.state.revision();
         let is_current =
-            |(at, until_ms): (u64, u64)| at == revision && timing.now.wall_ms < until_ms;
+            |(at, until_ms): (u64, u64)| at == revision && timing.trusted_ms < until_ms;
         if !self.serving || !group.may_propose() || self.housekept_at.is_some_and(is_current) {
             return;
         }
@@ -256,7 +258,7 @@ impl Metadata {
 
 /// Drops the streams of a table whose records have all expired.
 fn drop_streams(table: &Table, timing: &Timing) -> impl Iterator<Item = Change> {
-    let is_over = |stream: &&Stream| timing.drop_time_ms(stream) <= timing.now.wall_ms;
+    let is_over = |stream: &&Stream| timing.drop_time_ms(stream) <= timing.trusted_ms;
     let over = table.streams.iter().filter(is_over);
     over.map(|stream| {
         let (table, index) = (table.id, stream.id);
@@ -283,6 +285,7 @@ mod tests {
                 mono_us,
                 ..Default::default()
             },
+            trusted_ms: 0,
             phases: IndexPhases {
                 allocation_us: 10,
                 backfill_us: 100,
@@ -369,11 +372,8 @@ mod tests {
             streams: vec![stream(5, ended_ms), stream(6, 0)],
             ..Default::default()
         });
-        let at = |wall_ms| Timing {
-            now: Now {
-                wall_ms,
-                ..Default::default()
-            },
+        let at = |trusted_ms| Timing {
+            trusted_ms,
             ..timing(0)
         };
         let mut proposals = |wall_ms| {

@@ -253,7 +253,8 @@ impl Metadata {
         let id = request.id;
         // A serving leader has applied every change that was acknowledged, and its lease rules out
         // another leader. Without a lease, the barrier goes through the log.
-        if matches!(request.change, Some(Change::Barrier(_))) && now.mono_us < group.lease_until() {
+        let has_lease = self.state.trusts_leases() && now.mono_us < group.lease_until();
+        if matches!(request.change, Some(Change::Barrier(_))) && has_lease {
             let outcome = Outcome {
                 revision: self.state.revision(),
                 ..Default::default()

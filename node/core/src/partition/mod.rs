@@ -135,6 +135,8 @@ pub struct Partition {
     /// index.
     definition: Option<Arc<TableDefinition>>,
     defined_at: u64,
+    /// Whether the cluster's settings allow reads under a lease.
+    pub trusts_leases: bool,
     /// The child of the latest split since the process started.
     last_child: Option<GroupRecord>,
     admission: Arc<Controller>,
@@ -188,6 +190,7 @@ impl Partition {
             generation: 0,
             definition: None,
             defined_at: 0,
+            trusts_leases: true,
             last_child: None,
             admission: Arc::default(),
             memory: RetainedMemory::default(),
@@ -279,13 +282,11 @@ impl Partition {
         {
             return self.read(forward, to, false, fx);
         }
-        if self.waits_to_lead(group, admission_state, now)
-            || self.waits_for_successor(group, admission_state, now)
-        {
+        if self.waits_to_lead(group, now) || self.waits_for_successor(group, now) {
             self.leader.waiting.push((forward, to));
             return;
         }
-        if !group.may_propose() || admission_state.clock_ahead {
+        if !group.may_propose() {
             return self.reject_misrouted(group, &forward, to, Rejection::NotLeader, fx);
         }
         if let Err(throttle) = self.admission.admit_to_partition(self.in_flight()) {

@@ -21,7 +21,7 @@ use super::command::{Command, CommandKind, DedupEntry, ReplicaState};
 use super::intents::Intents;
 use super::leader::{ReadIndexWaiter, Stage};
 use super::membership::members;
-use super::{AdmissionState, Effects, Partition, ReplyTo, rejection};
+use super::{Effects, Partition, ReplyTo, rejection};
 use crate::admission::PARTITION_REQUESTS_MAX;
 use crate::consensus::RaftGroup;
 use crate::meta::records;
@@ -159,7 +159,7 @@ impl Partition {
     /// Returns the monotonic time in microseconds until which this replica may serve strong reads
     /// without ReadIndex, or 0 if it has no lease.
     pub fn lease_until(&self, group: &RaftGroup) -> u64 {
-        if self.is_splitting() && !active(Mutant::LeaseKeptOverSplit) {
+        if !self.trusts_leases || self.is_splitting() && !active(Mutant::LeaseKeptOverSplit) {
             0
         } else {
             group.lease_until()
@@ -216,29 +216,17 @@ impl Partition {
 
     /// Returns whether a request should wait for a leader transfer to finish, so that the response
     /// can name the new leader.
-    pub(super) fn waits_for_successor(
-        &self,
-        group: &RaftGroup,
-        admission_state: AdmissionState,
-        now: Now,
-    ) -> bool {
+    pub(super) fn waits_for_successor(&self, group: &RaftGroup, now: Now) -> bool {
         now.mono_us < self.leader.wait_until
             && group.is_transferring_leader()
-            && !admission_state.clock_ahead
             && self.in_flight() < PARTITION_REQUESTS_MAX
     }
 
     /// Returns whether a request should wait because this replica expects to win the election.
-    pub(super) fn waits_to_lead(
-        &self,
-        group: &RaftGroup,
-        admission_state: AdmissionState,
-        now: Now,
-    ) -> bool {
+    pub(super) fn waits_to_lead(&self, group: &RaftGroup, now: Now) -> bool {
         now.mono_us < self.leader.wait_until
             && !group.is_leader()
             && group.leader().is_none()
-            && !admission_state.clock_ahead
             && self.in_flight() < PARTITION_REQUESTS_MAX
     }
 

@@ -27,31 +27,19 @@ impl Reactor {
         let (reactor, reactors) = (self.cx.config.reactor, self.cx.config.reactors);
         match wire::decode(frame, |group| reactor_of(group, reactors) == reactor) {
             Ok(
-                Frame::Raft { .. }
-                | Frame::Heartbeats { .. }
-                | Frame::Message {
-                    kind: PeerMessage::SnapshotChunk(_),
-                    ..
-                },
+                Frame::Raft(_)
+                | Frame::Heartbeats(_)
+                | Frame::Message(PeerMessage::SnapshotChunk(_)),
             ) if !self.rollback.admits(&self.cx, from) => {}
-            Ok(Frame::Raft { wall_ms, messages }) => {
-                let echo = messages.iter().map(|message| message.echo).max();
-                self.cx.note_clock(from, wall_ms, echo.unwrap_or(0));
+            Ok(Frame::Raft(messages)) => {
                 for message in messages {
                     self.lifecycle.on_raft(&mut self.cx, from, message);
                 }
             }
-            Ok(Frame::Heartbeats {
-                wall_ms,
-                heartbeats,
-            }) => {
-                self.cx.note_clock(from, wall_ms, heartbeats.echo);
+            Ok(Frame::Heartbeats(heartbeats)) => {
                 on_heartbeats(&mut self.cx, &mut self.lifecycle, from, heartbeats);
             }
-            Ok(Frame::Message { wall_ms, kind }) => {
-                self.cx.note_clock(from, wall_ms, 0);
-                self.on_peer_message(from, kind);
-            }
+            Ok(Frame::Message(kind)) => self.on_peer_message(from, kind),
             Ok(Frame::Relay { to, is_bulk, frame }) => self.cx.pass_on(from, to, is_bulk, &frame),
             Ok(Frame::Relayed { from, frame }) if from != self.cx.config.node => {
                 self.on_frame(from, &frame)

@@ -60,7 +60,7 @@ use crate::replica::lifecycle::Lifecycle;
 use crate::replica::snapshot::Snapshots;
 use crate::replica::snapshot::catch_up::delete_catch_up_logs;
 use crate::reporting::Reporter;
-use crate::rollback::RollbackCheck;
+use crate::rollback::{self, RollbackCheck};
 use crate::scrub::Scrubber;
 use crate::store::{Reader, RecoveredLog};
 use crate::time::Now;
@@ -103,6 +103,13 @@ impl Reactor {
         logs: &[RecoveredLog],
         now: Now,
     ) -> Result<Reactor, RecoverError> {
+        if config.reactor == 0 {
+            let (recorded_ms, wait_us) = (
+                rollback::recorded_time_ms(logs)?,
+                config.tuning.clock_wait_us,
+            );
+            config.health.clock.start(recorded_ms, wait_us, now);
+        }
         let mut reactor = Reactor {
             rollback: match config.reactor {
                 0 => RollbackCheck::recover(config.node, logs)?,

@@ -8,7 +8,7 @@ use crate::admission::background::Work;
 use crate::consensus::RaftGroup;
 use crate::context::counts::Counts;
 use crate::context::replicas::Replica;
-use crate::ids::{GroupId, NodeId};
+use crate::ids::GroupId;
 use crate::leaderless;
 use crate::meta::View;
 use crate::meta::wire::Heat;
@@ -22,11 +22,6 @@ impl Reactor {
     /// The event counters.
     pub fn counts(&self) -> &Counts {
         &self.cx.counts
-    }
-
-    /// How far the wall clock of each recently heard node is ahead of this node's, in ms.
-    pub fn clocks(&self) -> impl Iterator<Item = (NodeId, i64)> {
-        self.cx.clock_offsets()
     }
 
     /// Whether a global index may lack writes to the partitions of `table` that this reactor leads.

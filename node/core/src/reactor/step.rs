@@ -29,6 +29,7 @@ impl Reactor {
     /// 7. The log is appended to last and once. Messages that need durability wait for
     ///    [`Input::Appended`].
     pub fn step(&mut self, inputs: impl IntoIterator<Item = Input>, now: Now) -> Vec<Output> {
+        let now = self.cx.config.health.clock.now(now);
         self.cx.now = now;
         self.cx.steps += 1;
         self.charge_background();

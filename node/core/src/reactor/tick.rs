@@ -39,8 +39,7 @@ impl Reactor {
         // otherwise circulate forever.
         let is_full = self.cx.admission.state.reject_writes
             && self.cx.ticks.is_multiple_of(LOW_SPACE_TRANSFER_TICKS);
-        self.cx.compare_clocks();
-        if self.cx.admission.state.clock_ahead || self.cx.is_shutting_down || is_full {
+        if self.cx.is_shutting_down || is_full {
             self.cx.transfer_all_leaders();
         } else if self.cx.health.is_impaired() || self.cx.health.has_lagging_engine {
             self.cx.transfer_leaders_to_healthy_nodes();

@@ -182,7 +182,7 @@ impl Leader {
         let silence_us = cx.config.tuning.regions.silence_us;
         self.summary = self.reports.summarize(&state, now_us, silence_us);
         let globals = state.tables.values().filter_map(|t| t.live_global());
-        self.horizon_ages.note(globals, cx.now.wall_ms);
+        self.horizon_ages.note(globals, cx.trusted_ms());
         let peers = self.peers(&state);
         (self.contacts).retain(|region, _| peers.iter().any(|peer| peer.name == *region));
         let mut verdicts = BTreeMap::new();
@@ -373,7 +373,7 @@ impl Leader {
 
     pub fn status(&self, cx: &Context) -> RegionStatus {
         let state = &cx.view.state;
-        let age_ms = |global: &GlobalTable| self.horizon_ages.age_ms(global, cx.now.wall_ms);
+        let age_ms = |global: &GlobalTable| self.horizon_ages.age_ms(global, cx.trusted_ms());
         let (no_contact, no_load) = (Contact::default(), PeerLoad::default());
         let peers = self.peers(state);
         let peers = peers.iter().map(|peer| {

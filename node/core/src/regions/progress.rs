@@ -81,7 +81,7 @@ impl Resolver {
                 }
                 || horizon > 0 && led.global.has_peers();
             let is_due = has_news || cx.now.mono_us >= due_us;
-            if is_due && !cx.admission.state.clock_ahead {
+            if is_due {
                 resolution.proposed_at_us = cx.now.mono_us;
                 let update = ConsumerUpdate {
                     regions: Some(update),

@@ -568,7 +568,7 @@ mod tests {
             data: Bytes::from_static(&[7; 100]),
             ..Default::default()
         });
-        let mut frame = RaftFrame::new(0);
+        let mut frame = RaftFrame::default();
         frame.push(GroupId(1), 0, 0, &message);
         let frame = frame.finish(version::FIRST);
         reactor.cx.registration.is_complete = true;

@@ -91,7 +91,8 @@ impl FollowerLeases {
         let may_delay = cx.is_shutting_down
             || cx.health.is_impaired()
             || cx.admission.engine_pressure >= Pressure::FULL;
-        let is_wanted = candidate.busy_samples == BUSY_SAMPLES_MIN && is_still && !may_delay;
+        let is_busy = candidate.busy_samples == BUSY_SAMPLES_MIN;
+        let is_wanted = is_busy && is_still && !may_delay && cx.view.state.trusts_leases();
         // A read that meets an intent must query the transaction record, which only a leader does.
         if !is_wanted || replica.partition()?.has_intents() {
             return None;

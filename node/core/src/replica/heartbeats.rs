@@ -65,7 +65,7 @@ fn current_tick(cx: &Context) -> Tick {
 fn send_heartbeats(cx: &mut Context, heartbeats: BTreeMap<NodeId, Vec<Heartbeat>>) {
     for (to, heartbeats) in heartbeats {
         for part in heartbeats.chunks(HEARTBEATS_PER_FRAME) {
-            let mut frame = HeartbeatFrame::new(cx.now.wall_ms, cx.now.mono_us, 0);
+            let mut frame = HeartbeatFrame::new(cx.now.mono_us, 0);
             part.iter().for_each(|heartbeat| frame.push(heartbeat));
             send_heartbeat_frame(&mut cx.outbox, to, frame);
         }
@@ -80,7 +80,7 @@ pub fn on_heartbeats(cx: &mut Context, lifecycle: &mut Lifecycle, from: NodeId, 
         heartbeats,
     } = frame;
     let (now, tick) = (cx.now, current_tick(cx));
-    let mut responses = HeartbeatFrame::new(now.wall_ms, 0, sent_at);
+    let mut responses = HeartbeatFrame::new(0, sent_at);
     for heartbeat in heartbeats {
         let is_active = cx.registration.is_active(heartbeat.group);
         let replica = cx.replicas.get_mut(&heartbeat.group).filter(|_| is_active);

@@ -31,6 +31,7 @@ pub fn bootstrap(cx: &mut Context, state: MetaState) {
     let Some(replica_id) = group.replica_on(cx.config.node) else {
         return;
     };
+    cx.config.health.clock.bootstrap(cx.now);
     let replica = ReplicaState {
         group: GroupId::META.0,
         replica: replica_id.0,
@@ -222,6 +223,7 @@ pub fn run_control_loops(cx: &mut Context) {
 fn timing(cx: &Context) -> Timing {
     Timing {
         now: cx.now,
+        trusted_ms: cx.trusted_ms(),
         phases: cx.config.tuning.index_phases,
         stream_ms: cx.config.tuning.stream_ms,
     }

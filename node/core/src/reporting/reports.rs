@@ -183,7 +183,6 @@ impl Reporter {
                 busy_us: cx.counts.busy_us,
                 evicts_leaders: cx.is_shutting_down
                     || cx.admission.state.reject_writes
-                    || cx.admission.state.clock_ahead
                     || is_avoided,
                 is_unhealthy: cx.health.counts_as_down(),
                 broken_links: cx.health.broken_links.iter().map(|peer| peer.0).collect(),
@@ -290,7 +289,7 @@ mod tests {
         let mut reports = Vec::new();
         for output in std::mem::take(&mut cx.outbox.outputs) {
             if let Output::Send { to, frame, .. } = output
-                && let Ok(Frame::Message { kind, .. }) = wire::decode(&frame, |_| true)
+                && let Ok(Frame::Message(kind)) = wire::decode(&frame, |_| true)
                 && let PeerMessage::NodeReport(report) = kind
             {
                 reports.push((to, report));

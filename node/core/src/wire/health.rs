@@ -57,6 +57,20 @@ impl Measures {
     }
 }
 
+/// The [clocks](crate::clock) of a node, in ms since the Unix epoch. 0 stands for an unknown time.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ClockReading {
+    #[prost(uint64, tag = "1")]
+    pub wall_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub cluster_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub trusted_ms: u64,
+    /// Whether the node is holding a step that happened while it was running.
+    #[prost(bool, tag = "4")]
+    pub has_seen_step: bool,
+}
+
 /// The message that each node sends to each peer periodically. It never passes through a relay.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Probe {
@@ -79,6 +93,8 @@ pub struct Probe {
     /// The nodes to which the sender cannot pass frames on.
     #[prost(uint64, repeated, tag = "5")]
     pub bad_links: Vec<u64>,
+    #[prost(message, required, tag = "8")]
+    pub clock: ClockReading,
 }
 
 impl Probe {
@@ -149,7 +165,7 @@ mod tests {
     #[test]
     fn a_frame_takes_one_hop_and_reaches_its_reactor() {
         let message = PeerMessage::Backpressure(Backpressure { group: 7 });
-        let frame = encode(1, Target::Group(GroupId(7)), 0, message);
+        let frame = encode(1, Target::Group(GroupId(7)), message);
         let (from, to, is_bulk) = (NodeId(1), NodeId(2), true);
         let (first, second) = (relay(to, is_bulk, &frame), relayed(from, &frame));
         assert_eq!(receivers(&second, 4).unwrap(), [3]);

@@ -73,8 +73,8 @@ pub struct HeartbeatFrame(BytesMut);
 
 impl HeartbeatFrame {
     /// See [`Heartbeats`] for the meaning of `sent_at` and `echo`.
-    pub fn new(wall_ms: u64, sent_at: u64, echo: u64) -> HeartbeatFrame {
-        let mut out = header(crate::version::FIRST as u8, KIND, wall_ms, 512);
+    pub fn new(sent_at: u64, echo: u64) -> HeartbeatFrame {
+        let mut out = header(crate::version::FIRST as u8, KIND, 0, 512);
         out.put_u64(sent_at);
         out.put_u64(echo);
         HeartbeatFrame(out)
@@ -161,7 +161,7 @@ mod tests {
             term: 4,
             commit: 5,
         };
-        let mut frame = HeartbeatFrame::new(77, 11, 0);
+        let mut frame = HeartbeatFrame::new(11, 0);
         assert!(frame.is_empty());
         frame.push(&heartbeat(4));
         frame.push(&heartbeat(5));
@@ -174,13 +174,7 @@ mod tests {
             echo: 0,
             heartbeats: vec![heartbeat(5)],
         };
-        assert_eq!(
-            read,
-            Frame::Heartbeats {
-                wall_ms: 77,
-                heartbeats
-            }
-        );
+        assert_eq!(read, Frame::Heartbeats(heartbeats));
         for cut in 0..bytes.len() {
             // Truncating between two heartbeats leaves a valid frame.
             let is_whole = cut >= HEADER_BYTES + TIMESTAMPS_BYTES

@@ -28,7 +28,7 @@ impl Host for Service {
     }
 
     fn now(&self) -> Now {
-        self.mailboxes.clock.now()
+        self.mailboxes.now()
     }
 
     fn random(&self) -> u64 {

@@ -51,7 +51,6 @@ use crate::runtime::{OnFatal, ReadErrors};
 use kv_api::backups::Backups;
 use kv_api::global_tables::GlobalTables;
 use kv_api::{Catalog, Database};
-use kv_dynamo::WallClock;
 
 /// The maximum time for which a request is retried. Leaders keep request ids until the deadline, so
 /// they reject deadlines that are two minutes away. The difference allows for clock skew.
@@ -69,7 +68,6 @@ const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub struct Router {
     mailboxes: Arc<Mailboxes>,
     store: Arc<dyn Store>,
-    clock: Arc<WallClock>,
     read_errors: ReadErrors,
     waits_for_indexes: bool,
     /// When the last successful request for the latest revision began, and its result. Callers that
@@ -124,7 +122,6 @@ impl Router {
     pub fn new(
         mailboxes: Arc<Mailboxes>,
         store: Arc<dyn Store>,
-        clock: Arc<WallClock>,
         fatal: OnFatal,
         waits_for_indexes: bool,
     ) -> Router {
@@ -136,7 +133,6 @@ impl Router {
             },
             mailboxes,
             store,
-            clock,
             waits_for_indexes,
             barrier: Mutex::new(None),
             table_cache: RwLock::default(),
@@ -733,7 +729,11 @@ impl Catalog for Router {
     }
 
     fn now_ms(&self) -> u64 {
-        self.clock.now_ms()
+        self.mailboxes.now().wall_ms
+    }
+
+    fn trusted_ms(&self) -> u64 {
+        self.mailboxes.health.clock.trusted_ms(self.mailboxes.now())
     }
 }
 
@@ -765,7 +765,7 @@ mod tests {
     use super::*;
     use crate::runtime::{Config, Prepared};
 
-    fn router(clock: Arc<WallClock>) -> Router {
+    fn router() -> Router {
         let prepared = Prepared::new(&Config {
             node: NodeId(1),
             reactors: 1,
@@ -780,26 +780,12 @@ mod tests {
         });
         let store = Arc::new(MemoryStore::default());
         let fatal: OnFatal = Arc::new(|error| panic!("{error}"));
-        Router::new(prepared.mailboxes(), store, clock, fatal, false)
-    }
-
-    #[test]
-    fn now_follows_the_majority_clock() {
-        const HOUR_MS: u64 = 3_600_000;
-        let clock: Arc<WallClock> = Arc::default();
-        let router = router(clock.clone());
-        let before_ms = router.now_ms();
-        clock.update_from_peers([HOUR_MS as i64; 2]);
-        let passed_ms = router.now_ms() - before_ms;
-        assert!(
-            (HOUR_MS - 1000..2 * HOUR_MS).contains(&passed_ms),
-            "{passed_ms}"
-        );
+        Router::new(prepared.mailboxes(), store, fatal, false)
     }
 
     #[tokio::test]
     async fn catch_up_times_out_while_another_caller_holds_the_barrier() {
-        let router = router(Arc::default());
+        let router = router();
         let _guard = router.barrier.lock().await;
         let deadline = Instant::now() + Duration::from_millis(10);
         let rejected = tokio::time::timeout(Duration::from_secs(20), router.catch_up(deadline));

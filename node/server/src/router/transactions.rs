@@ -30,7 +30,7 @@ impl Router {
                 Some(_) => {}
                 None => {
                     let uuid = uuid::Uuid::new_v4().to_string();
-                    let now_ms = self.mailboxes.clock.now().wall_ms;
+                    let now_ms = self.mailboxes.now().wall_ms;
                     let create = transactions::create_table(uuid, now_ms);
                     let created = self.change_and_wait(Change::CreateTable(create), deadline);
                     match created.await {

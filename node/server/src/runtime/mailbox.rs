@@ -146,6 +146,11 @@ impl std::fmt::Debug for Mailboxes {
 pub struct Full;
 
 impl Mailboxes {
+    /// Returns the monotonic clock and the cluster time.
+    pub fn now(&self) -> kv_core::time::Now {
+        self.health.clock.now(self.clock.now())
+    }
+
     pub fn reactors(&self) -> u32 {
         self.senders.len() as u32
     }

@@ -112,6 +112,7 @@ impl Node {
             tuning,
         };
         let prepared = Prepared::new(&runtime_config);
+        let mailboxes = prepared.mailboxes();
         let Disk {
             dir,
             store,
@@ -120,7 +121,7 @@ impl Node {
         } = disk;
         let hooks = Hooks {
             fatal: on_fatal(dir.path()),
-            full: on_full(&space, &prepared.mailboxes()),
+            full: on_full(&space, &mailboxes),
             version: on_version(dir.path(), None),
         };
         let recovered = log.recover().map_err(Failure::from);
@@ -129,6 +130,8 @@ impl Node {
         let runtime = prepared
             .start(&runtime_config, store, log, Arc::new(NoNetwork), hooks)
             .map_err(|error| start_failure(dir.path(), error))?;
+        // Users restart this node with a later clock to test what happens as their data ages.
+        mailboxes.health.clock.bootstrap(mailboxes.now());
         let settings = Some(Settings {
             enforcement: if config.enforce_capacity {
                 Enforcement::All as i32

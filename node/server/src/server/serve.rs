@@ -1,7 +1,7 @@
 //! Starts everything that runs on top of the runtime: both APIs, the metrics and health endpoints,
 //! and the periodic monitor.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,7 +72,6 @@ impl Parts {
         let router = Arc::new(Router::new(
             mailboxes.clone(),
             self.runtime.store.clone(),
-            clock.clone(),
             on_fatal(self.dir.path()),
             // A dev node stands in for DynamoDB Local, whose users expect an index to reflect
             // earlier writes. In a cluster, that would take a round trip to each leader.
@@ -310,26 +309,15 @@ async fn monitor(
             Ok(mode) => apply_write_mode(&mailboxes, mode),
             Err(error) => tracing::warn!(%error, "cannot measure free disk space"),
         }
-        let found = mailboxes.inspect(|reactor| {
-            let clocks: Vec<(NodeId, i64)> = reactor.clocks().collect();
-            (
-                (
-                    *reactor.counts(),
-                    reactor.replica_counts(),
-                    reactor.memory(),
-                ),
-                clocks,
-            )
-        });
-        let (found, clocks): (Vec<_>, Vec<_>) = found.await.into_iter().unzip();
+        let found = mailboxes
+            .inspect(|it| (*it.counts(), it.replica_counts(), it.memory()))
+            .await;
         // If a stalled reactor did not respond, keep the previous values. Otherwise counters would
-        // decrease and clocks would be missing.
+        // decrease.
         if found.len() == mailboxes.reactors() as usize {
             counts = found;
-            // Several reactors may report the same peer.
-            let clocks: BTreeMap<NodeId, i64> = clocks.into_iter().flatten().collect();
-            metrics.set_clock_offset(clock.update_from_peers(clocks.into_values()));
         }
+        metrics.set_clock_offset(clock.update_from_peers(mailboxes.health.clock.peer_offsets()));
         metrics.update(&counts, control.space.space().ok());
         let reactors = mailboxes.inspect(|s| (s.background_share_percent(), s.index_builds()));
         metrics.background.update(reactors.await);

@@ -14,11 +14,7 @@ pub(crate) fn trace_forward(from: NodeId, frame: &Bytes) {
     if matches!(wire::target(frame), Err(_) | Ok(Target::Every)) {
         return;
     }
-    let Ok(Frame::Message {
-        kind: PeerMessage::Forward(forward),
-        ..
-    }) = wire::decode(frame, |_| false)
-    else {
+    let Ok(Frame::Message(PeerMessage::Forward(forward))) = wire::decode(frame, |_| false) else {
         return;
     };
     let Some(caller) = forward.caller else { return };

@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use kv_core::health::{Assessment, Monitor, Symptom};
-use kv_core::store::backlog::EngineBacklog;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Registry, Unit};
@@ -46,36 +45,42 @@ pub fn register(monitor: &Arc<Monitor>, registry: &mut Registry) {
         "Peers that this node reaches only through another node",
         gauge(|health, mut encoder| encoder.encode_gauge(&(health.broken_links.len() as i64))),
     );
-    let backlog = |value: fn(EngineBacklog) -> f64| BacklogGauge(monitor.clone(), value);
+    let measured = |value: fn(&Monitor) -> f64| MonitorGauge(monitor.clone(), value);
+    registry.register_with_unit(
+        "clock_deletion_delay",
+        "How much later than the clocks say TTL and retention delete data, after a step or a restart",
+        Unit::Seconds,
+        measured(|it| it.clock.status().deletion_delay_ms as f64 / 1e3),
+    );
     registry.register(
         "engine_pressure_ratio",
         "Share of writes that the storage engine's backlog throttles; from 1.25, followers pause",
-        backlog(|it| f64::from(it.pressure().0) / 100.0),
+        measured(|it| f64::from(it.engine_backlog().pressure().0) / 100.0),
     );
     registry.register(
         "engine_level0_depth",
         "Files in level 0 of the storage engine that overlap; throttling begins above 20",
-        backlog(|it| it.level0_depth as f64),
+        measured(|it| it.engine_backlog().level0_depth as f64),
     );
     registry.register_with_unit(
         "engine_pending_compaction",
         "Data that compactions have yet to rewrite; throttling begins at 64 GiB",
         Unit::Bytes,
-        backlog(|it| it.compaction_bytes as f64),
+        measured(|it| it.engine_backlog().compaction_bytes as f64),
     );
     registry.register(
         "engine_memtable_ratio",
         "Size of the unflushed memtables relative to their budget; throttling begins at 1.5",
-        backlog(|it| it.memtable_percent as f64 / 100.0),
+        measured(|it| it.engine_backlog().memtable_percent as f64 / 100.0),
     );
 }
 
 #[derive(Debug)]
-struct BacklogGauge(Arc<Monitor>, fn(EngineBacklog) -> f64);
+struct MonitorGauge(Arc<Monitor>, fn(&Monitor) -> f64);
 
-impl EncodeMetric for BacklogGauge {
+impl EncodeMetric for MonitorGauge {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        encoder.encode_gauge(&self.1(self.0.engine_backlog()))
+        encoder.encode_gauge(&self.1(&self.0))
     }
 
     fn metric_type(&self) -> MetricType {

@@ -111,6 +111,7 @@ fn settings(spec: &KvClusterSpec, repair_after: Duration) -> Settings {
         leader_zones: spec.leader_zones.clone().unwrap_or_default(),
         rebalance_paused: rebalance.paused.unwrap_or(false),
         split_paused: false,
+        quorum_reads: spec.consistent_reads == Some(kv_crd::ConsistentReads::Quorum),
         scrub_interval_ms: scrub
             .and_then(duration)
             .map_or(0, |it| it.as_secs() * 1_000),

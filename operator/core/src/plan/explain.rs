@@ -254,6 +254,7 @@ pub(super) fn setting_changes(is: &Settings, wanted: &Settings) -> Vec<String> {
             table_read_units_max,
             table_write_units_max,
             scrub_interval_ms,
+            quorum_reads,
         } = settings;
         let enforce = match settings.enforcement() {
             kv_proto::admin::Enforcement::Off => "None",
@@ -281,6 +282,10 @@ pub(super) fn setting_changes(is: &Settings, wanted: &Settings) -> Vec<String> {
                     0 => number(0),
                     seconds => format!("{seconds} s"),
                 },
+            ),
+            (
+                "consistentReads",
+                if *quorum_reads { "Quorum" } else { "Lease" }.to_owned(),
             ),
             ("capacity.enforce", enforce.to_owned()),
             (

@@ -33,36 +33,30 @@ pub fn frame(bytes: &[u8]) {
     let version = wire::version(&bytes);
     let _ = wire::decode(&bytes, |group| group.0 % 2 == 0);
     match wire::decode(&bytes, |_| true) {
-        Ok(Frame::Message { wall_ms, kind }) => {
-            let encoded = wire::encode(version, target, wall_ms, kind);
-            let Ok(Frame::Message { wall_ms, kind }) = wire::decode(&encoded, |_| true) else {
+        Ok(Frame::Message(kind)) => {
+            let encoded = wire::encode(version, target, kind);
+            let Ok(Frame::Message(kind)) = wire::decode(&encoded, |_| true) else {
                 panic!("the frame changed its type in a round trip");
             };
-            assert_eq!(wire::encode(version, target, wall_ms, kind), encoded);
+            assert_eq!(wire::encode(version, target, kind), encoded);
         }
         Ok(Frame::Relay { frame: inner, .. } | Frame::Relayed { frame: inner, .. }) => {
             frame(&inner)
         }
-        Ok(Frame::Raft { wall_ms, messages }) => {
+        Ok(Frame::Raft(messages)) => {
             assert_eq!(target, Target::Every);
-            let mut frame = RaftFrame::new(wall_ms);
+            let mut frame = RaftFrame::default();
             for m in &messages {
                 frame.push(m.group, m.sent_at, m.echo, &m.message);
             }
-            let Ok(Frame::Raft {
-                messages: round_tripped,
-                ..
-            }) = wire::decode(&frame.finish(version), |_| true)
+            let Ok(Frame::Raft(round_tripped)) = wire::decode(&frame.finish(version), |_| true)
             else {
                 panic!("the frame changed its type in a round trip");
             };
             assert_eq!(round_tripped, messages);
         }
-        Ok(Frame::Heartbeats {
-            wall_ms,
-            heartbeats,
-        }) => {
-            let mut frame = HeartbeatFrame::new(wall_ms, heartbeats.sent_at, heartbeats.echo);
+        Ok(Frame::Heartbeats(heartbeats)) => {
+            let mut frame = HeartbeatFrame::new(heartbeats.sent_at, heartbeats.echo);
             heartbeats
                 .heartbeats
                 .iter()

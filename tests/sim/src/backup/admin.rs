@@ -45,7 +45,7 @@ impl World {
             return;
         };
         let view = self.node(node).view.clone();
-        let wall_ms = self.nodes[node as usize - 1].clock.now(self.at_us).wall_ms;
+        let wall_ms = self.nodes[node as usize - 1].now(self.at_us).wall_ms;
         if let Some(change) = self.next_table_change(&view.state, wall_ms) {
             self.send_meta_request(node, 0, change);
         }

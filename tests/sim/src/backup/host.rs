@@ -346,7 +346,7 @@ impl World {
         let shared = worker.host.shared.clone();
         {
             let shared = &mut *shared.lock();
-            (shared.now, shared.view) = (node.clock.now(at_us), node.view.clone());
+            (shared.now, shared.view) = (node.now(at_us), node.view.clone());
             shared.conditions = conditions;
         }
         worker.poll();

@@ -1,5 +1,5 @@
 //! TTL deletes only expired items: the old image of every TTL change has an expiry time that is not
-//! later than the change.
+//! later than the change, and that real time has reached.
 
 use bytes::Bytes;
 use kv_core::partition::command::{Cause, ChangeRecord};
@@ -14,6 +14,7 @@ use kv_model::value::AttributeValue;
 use prost::Message as _;
 
 use super::Result;
+use crate::clock::FAR_FUTURE_S;
 use crate::workload::EXPIRY;
 
 pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
@@ -50,10 +51,9 @@ fn check_change(bytes: &[u8]) -> Result {
         .map_err(|error| format!("TTL deleted an item that did not exist: {error}"))?;
     let time = item::get(record.payload, EXPIRY).map_err(|error| error.to_string())?;
     let is_expired = match &time {
-        Some(AttributeValue::N(at)) => at
-            .to_string()
-            .parse::<u64>()
-            .is_ok_and(|at| at <= HlcTimestamp(change.timestamp).wall_ms() / 1000),
+        Some(AttributeValue::N(at)) => at.to_string().parse::<u64>().is_ok_and(|at| {
+            at < FAR_FUTURE_S && at <= HlcTimestamp(change.timestamp).wall_ms() / 1000
+        }),
         _ => false,
     };
     if is_expired {

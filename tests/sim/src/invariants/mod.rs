@@ -46,6 +46,7 @@ mod replicas_restored;
 pub mod restart_locks;
 mod same_state;
 mod stream_shards;
+mod timestamps;
 pub mod tombstones;
 mod voter_count;
 mod votes;
@@ -93,6 +94,8 @@ pub struct ReactorContext<'a> {
 /// The state of all invariants.
 #[derive(Debug, Default)]
 pub struct Invariants {
+    /// Whether several wall clocks were far ahead at once. Nodes that start then may follow them.
+    pub were_clocks_ahead: bool,
     cache: check_cache::CheckCaches,
     groups: BTreeMap<ReplicaId, GroupId>,
     log_matching: log_matching::LogMatching,
@@ -318,6 +321,9 @@ impl Invariants {
         reactor.check_incremental_state()?;
         deleted_tables::check(reactor, store)?;
         expiry::check(reactor, store)?;
+        if !self.were_clocks_ahead {
+            timestamps::check(reactor)?;
+        }
         stream_shards::check(reactor, store)?;
         self.short_logs.check(reactor, store, at_us)?;
         self.requests.check(reactor)?;

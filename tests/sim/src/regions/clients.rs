@@ -37,7 +37,7 @@ impl Globe {
             return;
         };
         let at = self.regions[index].world.node(node);
-        let (view, now) = (at.view.clone(), at.clock.now(self.at_us));
+        let (view, now) = (at.view.clone(), at.now(self.at_us));
         let Some(table) = view.state.table_named(ACCOUNT, TABLE) else {
             return;
         };

@@ -7,8 +7,8 @@ use kv_core::wire;
 /// Describes a frame.
 pub(super) fn describe_frame(frame: &Bytes) -> String {
     match wire::decode(frame, |_| true) {
-        Ok(wire::Frame::Message { kind, .. }) => abbreviate(&format!("{kind:?}")),
-        Ok(wire::Frame::Raft { messages, .. }) => {
+        Ok(wire::Frame::Message(kind)) => abbreviate(&format!("{kind:?}")),
+        Ok(wire::Frame::Raft(messages)) => {
             let parts = messages.iter().map(|raft| {
                 let m = &raft.message;
                 let (kind, rejected) = (m.get_msg_type(), if m.reject { format!(" rejected, has {}", m.reject_hint) } else { String::new() });
@@ -18,7 +18,7 @@ pub(super) fn describe_frame(frame: &Bytes) -> String {
             });
             parts.collect()
         }
-        Ok(wire::Frame::Heartbeats { heartbeats, .. }) => {
+        Ok(wire::Frame::Heartbeats(heartbeats)) => {
             let (sent_at, echo) = (heartbeats.sent_at, heartbeats.echo);
             let parts = heartbeats.heartbeats.iter().map(|heartbeat| {
                 format!(

@@ -59,10 +59,8 @@ impl World {
     /// Sends a duplicate of a forwarded request, as if from a gateway whose route predates the last
     /// change of the partition's range.
     pub(super) fn send_with_stale_route(&mut self, from: u64, to: u64, frame: &Bytes) {
-        let Ok(wire::Frame::Message {
-            wall_ms,
-            kind: wire::PeerMessage::Forward(forward),
-        }) = wire::decode(frame, |_| false)
+        let Ok(wire::Frame::Message(wire::PeerMessage::Forward(forward))) =
+            wire::decode(frame, |_| false)
         else {
             return;
         };
@@ -83,12 +81,7 @@ impl World {
             to,
             LocalEvent::Frame {
                 from,
-                frame: wire::encode(
-                    version::FIRST,
-                    target,
-                    wall_ms,
-                    wire::PeerMessage::Forward(old),
-                ),
+                frame: wire::encode(version::FIRST, target, wire::PeerMessage::Forward(old)),
             },
         );
     }

@@ -70,7 +70,7 @@ impl World {
         let Some(table) = view.state.table_named(ACCOUNT, table) else {
             return;
         };
-        let wall_ms = self.nodes[node as usize - 1].clock.now(self.at_us).wall_ms;
+        let wall_ms = self.nodes[node as usize - 1].now(self.at_us).wall_ms;
         let operations = self.workload.churn_writes(table.id, wall_ms / 1000);
         let deadline_us =
             self.nodes[node as usize - 1].clock.mono_us(self.at_us) + 2_000 * MILLISECOND;

@@ -67,7 +67,7 @@ impl Shared {
     /// Returns a timestamp that is later than `after`. Only this node's clock carries over to the
     /// next one, so a wrong clock affects only the items that its node has written.
     fn next_timestamp(&mut self, cx: &Context, after: u64) -> u64 {
-        let wall_ms = cx.confirmed_wall_ms().unwrap_or(cx.now.wall_ms);
+        let wall_ms = cx.now.wall_ms;
         self.timestamp = if self.timestamp.wall_ms() > wall_ms + 1000 {
             HlcTimestamp::from_wall(wall_ms)
         } else {
@@ -111,7 +111,10 @@ impl QuorumGateway {
         let settings = table.and_then(|table| table.leaderless.as_ref());
         let (table, settings) =
             { table.zip(settings) }.ok_or(Error::TableNotFound(String::new()))?;
-        let complete_r = cx.view.state.complete_read_quorum(settings, cx.now.wall_ms);
+        let complete_r = cx
+            .view
+            .state
+            .complete_read_quorum(settings, cx.trusted_ms());
         let plan = Plan::of(table, settings.replication, complete_r, operation)?;
         let admission = &cx.config.admission;
         admission.admit_to_gateway(self.pending.len())?;

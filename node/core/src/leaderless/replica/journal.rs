@@ -72,10 +72,10 @@ pub(super) fn state_range(root: u64) -> KeyRange {
 }
 
 /// The wall clock that a partition's journal may follow, in ms. A journal's clock never goes back,
-/// so it ignores a wall clock that no peer confirms. Being behind only delays purges.
+/// so it ignores a time that no majority confirms. Being behind only delays purges.
 pub(super) fn wall_ms_for(cx: &Context, group: &GroupRecord) -> Option<u64> {
-    let own = (group.members.len() == 1).then_some(cx.now.wall_ms);
-    cx.confirmed_wall_ms().or(own)
+    let is_confirmed = group.members.len() == 1 || cx.config.health.clock.is_confirmed();
+    is_confirmed.then_some(cx.now.wall_ms)
 }
 
 /// The stored state of a journal.

@@ -85,7 +85,7 @@ impl SweepRules {
     pub fn new(cx: &Context, group: &GroupRecord, horizon: u64, expires: bool) -> SweepRules {
         let table = cx.view.state.tables.get(&group.table);
         let ttl = table.and_then(|table| table.ttl.as_ref());
-        let now_s = cx.now.wall_ms / 1000;
+        let now_s = cx.trusted_ms() / 1000;
         SweepRules {
             horizon,
             retention: retention(&cx.config),
@@ -96,7 +96,7 @@ impl SweepRules {
                     before_s: now_s,
                     after_s: now_s.saturating_sub(EXPIRE_AGE_S),
                 }),
-            now: HlcTimestamp::from_wall(cx.now.wall_ms).0,
+            now: HlcTimestamp::from_wall(cx.trusted_ms()).0,
         }
     }
 
@@ -349,6 +349,5 @@ pub fn expires_items(cx: &Context, group: &GroupRecord) -> bool {
     let table = cx.view.state.tables.get(&group.table);
     let has_ttl = |ttl: &TtlSettings| ttl.enabled;
     table.is_some_and(|table| !table.is_loading() && table.ttl.as_ref().is_some_and(has_ttl))
-        && !cx.admission.state.clock_ahead
         && is_first_member(cx, group)
 }

@@ -11,7 +11,7 @@ use crate::meta::wire::{Change, CreateTable, TableName};
 /// A command with the time of its request.
 #[derive(Clone, PartialEq, Message)]
 pub struct BackupChange {
-    /// The requester's wall clock, in ms since the Unix epoch.
+    /// The requester's cluster time, in ms since the Unix epoch.
     #[prost(uint64, tag = "1")]
     pub at_ms: u64,
     #[prost(

@@ -133,7 +133,7 @@ pub struct GlobalUpdate {
 pub struct ReconcileSchema {
     #[prost(uint64, tag = "1")]
     pub table: u64,
-    /// The metadata leader's wall clock, in ms since the Unix epoch.
+    /// The metadata leader's cluster time, in ms since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub at_ms: u64,
 }

@@ -267,7 +267,12 @@ async fn at_time(
     from_ms: u64,
 ) -> Result<Bytes, Error> {
     // The log retains more than is visible, because its oldest record can be trimmed at any time.
-    let from_ms = from_ms.max(context.catalog().now_ms().saturating_sub(STREAM_VISIBLE_MS));
+    let from_ms = from_ms.max(
+        context
+            .catalog()
+            .trusted_ms()
+            .saturating_sub(STREAM_VISIBLE_MS),
+    );
     if from_ms <= found.stream.created_ms {
         return Ok(Bytes::new());
     }

@@ -58,7 +58,7 @@ pub(super) fn map(
     view: &View,
     request: Request,
 ) -> Result<Reply, ControlError> {
-    let now_ms = control.mailboxes.clock.now().wall_ms;
+    let now_ms = control.mailboxes.now().wall_ms;
     let (since_ms, step_ms, steps) = {
         let history = state.history.lock();
         let series = history.series(request.period_ms);

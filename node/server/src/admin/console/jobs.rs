@@ -22,7 +22,7 @@ fn newest<T>(list: Vec<T>) -> Vec<T> {
 }
 
 pub(super) async fn jobs(control: &NodeControl, view: &View) -> Result<Reply, ControlError> {
-    let (state, now_ms) = (&view.state, control.mailboxes.clock.now().wall_ms);
+    let (state, now_ms) = (&view.state, control.mailboxes.now().wall_ms);
     let status = control.scheduler_status().await;
     let scrub = state.cluster.scrub.as_ref().filter(|it| it.pass > 0);
     let scrub = scrub.map(|scrub| {

@@ -134,7 +134,7 @@ impl NodeControl {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let now = self.mailboxes.clock.now();
+            let now = self.mailboxes.now();
             state.traffic.lock().record(now, &state.apis);
             let Some(leader) = self.confirmed_leader() else {
                 continue;

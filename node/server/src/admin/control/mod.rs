@@ -372,9 +372,13 @@ impl Control for NodeControl {
         let reason = self.not_ready();
         let fingerprint = self.transport.get().map(|t| t.fingerprint());
         let health = self.mailboxes.health.assessment();
+        let clock = self.mailboxes.health.clock.status();
         let symptom = health.reported_symptom().map(|it| health.describe(it));
         Ok(GetNodeStatusResponse {
             symptom: symptom.unwrap_or_default(),
+            clock_skew_ms: clock.skew_ms,
+            clock_step_ms: clock.step_ms,
+            deletion_delay_ms: clock.deletion_delay_ms,
             broken_links: health.broken_links.iter().map(|peer| peer.0).collect(),
             node_id: self.node.0,
             ready: reason.is_none(),
@@ -463,7 +467,7 @@ impl Control for NodeControl {
         &self,
         request: DrainNodeRequest,
     ) -> Result<DrainNodeResponse, ControlError> {
-        let now_ms = self.mailboxes.clock.now().wall_ms;
+        let now_ms = self.mailboxes.now().wall_ms;
         self.apply(topology::drain(&request, now_ms)).await?;
         Ok(DrainNodeResponse {})
     }
@@ -472,7 +476,7 @@ impl Control for NodeControl {
         &self,
         request: RemoveNodeRequest,
     ) -> Result<RemoveNodeResponse, ControlError> {
-        let now_ms = self.mailboxes.clock.now().wall_ms;
+        let now_ms = self.mailboxes.now().wall_ms;
         self.apply(topology::remove(&request, now_ms)).await?;
         Ok(RemoveNodeResponse {})
     }
@@ -489,7 +493,7 @@ impl Control for NodeControl {
         &self,
         request: AcquireRestartLockRequest,
     ) -> Result<AcquireRestartLockResponse, ControlError> {
-        let now_ms = self.mailboxes.clock.now().wall_ms;
+        let now_ms = self.mailboxes.now().wall_ms;
         let result = self
             .apply(topology::acquire_restart_lock(request, now_ms))
             .await;
@@ -600,7 +604,7 @@ impl Control for NodeControl {
             return Err(ControlError::Rejected(message.to_owned()));
         }
         let discarded = view.state.describe_keyspaces_without(|node| node.failed);
-        let now_ms = self.mailboxes.clock.now().wall_ms;
+        let now_ms = self.mailboxes.now().wall_ms;
         if discarded.is_empty() || self.apply(Change::DiscardLost(now_ms)).await? == 0 {
             let message = "no partition has a majority of its replicas on failed nodes; run \
                 `replace` for each lost node, and wait until it is marked as failed";
@@ -650,7 +654,7 @@ impl Control for NodeControl {
         let view = self.joined()?;
         let scheduler_status = self.scheduler_status().await.unwrap_or_default();
         Ok(GetProgressResponse {
-            archive: archive_status(&view.state, self.mailboxes.clock.now().wall_ms),
+            archive: archive_status(&view.state, self.mailboxes.now().wall_ms),
             ..topology::progress(&view, &scheduler_status)
         })
     }

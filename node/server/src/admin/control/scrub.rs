@@ -21,7 +21,7 @@ impl NodeControl {
             let deadline = std::time::Instant::now() + super::CHANGE_TIMEOUT;
             self.mailboxes.wait_for(barrier.revision, deadline).await;
         }
-        let (view, now_ms) = (self.joined()?, self.mailboxes.clock.now().wall_ms);
+        let (view, now_ms) = (self.joined()?, self.mailboxes.now().wall_ms);
         let table = match view.state.table_named(&request.account, &request.table) {
             Some(table) => table.id,
             None if request.table.is_empty() => 0,

@@ -106,6 +106,7 @@ pub fn configure(request: admin::ConfigureRequest) -> Change {
         table_read_units_max,
         table_write_units_max,
         scrub_interval_ms,
+        quorum_reads,
     } = request.settings.unwrap_or_default();
     Change::Configure(Configure {
         replication_factor,
@@ -122,6 +123,7 @@ pub fn configure(request: admin::ConfigureRequest) -> Change {
             table_read_units_max,
             table_write_units_max,
             scrub_interval_ms,
+            quorum_reads,
         }),
     })
 }
@@ -140,6 +142,7 @@ pub fn settings_of(replication_factor: u32, settings: Settings) -> admin::Settin
         table_read_units_max,
         table_write_units_max,
         scrub_interval_ms,
+        quorum_reads,
     } = settings;
     admin::Settings {
         replication_factor,
@@ -155,6 +158,7 @@ pub fn settings_of(replication_factor: u32, settings: Settings) -> admin::Settin
         table_read_units_max,
         table_write_units_max,
         scrub_interval_ms,
+        quorum_reads,
     }
 }
 

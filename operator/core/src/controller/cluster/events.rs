@@ -40,6 +40,7 @@ fn event(before: &[Condition], condition: &Condition) -> Option<Event> {
         "HotKey",
         "SplitsBlocked",
         "EncryptionIgnored",
+        "ClockSkew",
         "RecoveryGap",
     ]
     .contains(&condition.type_.as_str());

@@ -205,6 +205,7 @@ fn updates(
     let mut updates = vec![ready, progressing, degraded, lost, integrity];
     updates.extend([hot_key, splits_blocked]);
     updates.extend(progress::encryption_ignored(inputs.observed.view()));
+    updates.extend(super::clocks::clock_skew(inputs));
     updates.extend(regions.map(|report| report.ready.clone()));
     updates.extend(backup);
     updates.extend(access);

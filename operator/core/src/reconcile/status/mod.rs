@@ -14,6 +14,7 @@
 mod access;
 mod assemble;
 mod backup;
+mod clocks;
 mod data_lost;
 mod degraded;
 mod fault_tolerance;
