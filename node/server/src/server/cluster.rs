@@ -41,13 +41,12 @@ impl Node {
         let Opened {
             dir,
             space,
-            incarnation,
-            nonce,
             version,
             buffer_scale,
             ..
         } = open_dir(config.data_dir.clone(), Some(identity), &config.copied_from)?;
         let disk = Disk::open(dir, space, buffer_scale, threads)?;
+        let (incarnation, nonce) = (disk.incarnation.counter, disk.incarnation.nonce);
         let listener = listen(config.listen.dynamo).await?;
         let kv_listener = listen(config.listen.kv).await?;
         let metrics_listener = listen(config.listen.metrics).await?;
@@ -75,6 +74,7 @@ impl Node {
             store,
             log,
             space,
+            ..
         } = disk;
         let cluster_id = config.cluster_id.to_string();
         if !config.copied_from.is_empty() {

@@ -88,13 +88,11 @@ impl Node {
             space,
             cluster,
             node,
-            incarnation,
-            nonce,
             version,
             buffer_scale,
         } = open_dir(path, None, &[])?;
-        let fresh = !dir.engine().exists();
         let disk = Disk::open(dir, space, buffer_scale, 1)?;
+        let (incarnation, nonce) = (disk.incarnation.counter, disk.incarnation.nonce);
         let mut tuning = Tuning::default();
         if !config.ttl_interval.is_zero() {
             tuning.ttl_interval_us = config.ttl_interval.as_micros() as u64;
@@ -118,6 +116,7 @@ impl Node {
             store,
             log,
             space,
+            ..
         } = disk;
         let hooks = Hooks {
             fatal: on_fatal(dir.path()),
@@ -140,7 +139,7 @@ impl Node {
             },
             ..Settings::default()
         });
-        if fresh || !known {
+        if !known {
             let own = NodeRecord {
                 id: node,
                 name: "dev".into(),

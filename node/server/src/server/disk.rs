@@ -13,17 +13,16 @@ use uuid::{Uuid, Version};
 use super::failure::{Failure, retire};
 use crate::exit::ExitStatus;
 use crate::machine::Memory;
+use crate::storage::identity::Incarnation;
 use crate::storage::space::file_system_space;
 use crate::storage::{DataDir, EngineLog, OpenError, RocksStore, SpaceMonitor, buffers};
 
-/// An open data directory whose identity is verified and whose incarnation has been incremented.
+/// An open data directory whose identity is verified.
 pub(super) struct Opened {
     pub(super) dir: DataDir,
     pub(super) space: SpaceMonitor,
     pub(super) cluster: Uuid,
     pub(super) node: u64,
-    pub(super) incarnation: u64,
-    pub(super) nonce: u64,
     pub(super) version: u32,
     /// The scale that the ballast is sized for. The engine must use the same one. See [`buffers`].
     pub(super) buffer_scale: usize,
@@ -53,6 +52,7 @@ pub(super) fn open_dir(
             ),
         ));
     }
+    dir.check_stores()?;
     let buffer_scale = buffers::scale(Memory::detect(), file_system_space(dir.path())?);
     // This comes before any write, because on a full disk it releases the ballast to make space.
     let space = SpaceMonitor::open(dir.path(), buffers::space(buffer_scale))?;
@@ -63,16 +63,12 @@ pub(super) fn open_dir(
     };
     dir.adopt(cluster)?;
     dir.claim(cluster, node)?;
-    let next = dir.next_incarnation()?;
-    let (counter, nonce) = next.map_or((1, 0), |g| (g.counter, g.nonce));
     Ok(Opened {
         version: dir.version(),
         dir,
         space,
         cluster,
         node,
-        incarnation: counter,
-        nonce,
         buffer_scale,
     })
 }
@@ -84,17 +80,18 @@ fn new_single_node_cluster_id() -> Uuid {
 /// The Raft log and the storage engine.
 type Stores = (Arc<dyn LogStore>, Arc<dyn Store>);
 
-/// The open storage of a node.
+/// The open storage of a node, whose incarnation has been incremented.
 pub(super) struct Disk {
     pub(super) dir: DataDir,
     pub(super) store: Arc<dyn Store>,
     pub(super) log: Arc<dyn LogStore>,
     pub(super) space: Arc<SpaceMonitor>,
+    pub(super) incarnation: Incarnation,
 }
 
 impl Disk {
     pub(super) fn open(
-        dir: DataDir,
+        mut dir: DataDir,
         space: SpaceMonitor,
         buffer_scale: usize,
         cores: usize,
@@ -102,6 +99,7 @@ impl Disk {
         let stores = Self::stores(&dir, buffer_scale, cores);
         let (log, store) = stores.inspect_err(|failure| retire(dir.path(), failure))?;
         Ok(Disk {
+            incarnation: dir.next_incarnation()?.unwrap_or_default(),
             dir,
             store,
             log,
@@ -137,7 +135,7 @@ mod tests {
         let cluster = first.cluster;
         drop(first);
         let again = open_dir(own.path().to_owned(), None, &[]).unwrap();
-        assert_eq!((again.cluster, again.incarnation), (cluster, 2));
+        assert_eq!(again.cluster, cluster);
 
         let other = tempfile::tempdir().unwrap();
         let cluster = Uuid::new_v4();
@@ -150,7 +148,24 @@ mod tests {
             "{rejected}"
         );
         let after = std::fs::read(other.path().join("identity")).unwrap();
-        assert_eq!(before, after, "the incarnation must not change");
+        assert_eq!(before, after, "the identity must not change");
+    }
+
+    #[test]
+    fn only_the_first_start_creates_the_stores() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || open_dir(dir.path().into(), None, &[]);
+        // The first start crashes after it has created the log.
+        drop(EngineLog::open(open().unwrap().dir.log(), &buffers::log(1)).unwrap());
+        let start = || open().and_then(|it| Disk::open(it.dir, it.space, 1, 1));
+        assert_eq!(start().unwrap().incarnation.counter, 1);
+        for lost in ["log", "engine", "engine/CURRENT"] {
+            let (path, aside) = (dir.path().join(lost), dir.path().join("aside"));
+            std::fs::rename(&path, &aside).unwrap();
+            assert_eq!(start().err().unwrap().status, ExitStatus::Corrupt, "{lost}");
+            std::fs::rename(&aside, &path).unwrap();
+        }
+        assert_eq!(start().unwrap().incarnation.counter, 2);
     }
 
     #[test]
@@ -164,8 +179,8 @@ mod tests {
             let rejected = open(copy, node, from).err().unwrap();
             assert_eq!(rejected.status, ExitStatus::WrongIdentity, "{rejected}");
         }
-        assert_eq!(open(copy, 1, &[other, original]).unwrap().incarnation, 2);
-        assert_eq!(open(copy, 1, &[other, original]).unwrap().incarnation, 3);
+        assert_eq!(open(copy, 1, &[other, original]).unwrap().cluster, copy);
+        assert_eq!(open(copy, 1, &[]).unwrap().cluster, copy);
         assert!(open(original, 1, &[]).is_err());
     }
 }

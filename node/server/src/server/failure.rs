@@ -41,6 +41,7 @@ impl From<OpenError> for Failure {
             | OpenError::NewerFormat { .. } => ExitStatus::WrongIdentity,
             OpenError::DamagedIdentity(_)
             | OpenError::LostIdentity(_)
+            | OpenError::LostStore(_)
             | OpenError::Retired { .. } => ExitStatus::Corrupt,
             OpenError::Full(_) => ExitStatus::DiskFull,
             OpenError::ReadOnly(_) => ExitStatus::Io,

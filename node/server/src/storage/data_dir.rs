@@ -26,7 +26,7 @@ use uuid::Uuid;
 use kv_core::version;
 
 use super::identity::{FORMAT, Identity, Incarnation, Malformed};
-use super::sync_dir;
+use super::{EngineLog, RocksStore, sync_dir};
 
 /// The name of the marker file that permanently bars the node from its cluster.
 const RETIRED: &str = "retired";
@@ -56,6 +56,8 @@ pub enum OpenError {
     DamagedIdentity(PathBuf),
     #[error("{} has data but no identity: restore its file `identity`, or empty it to start a new node", .0.display())]
     LostIdentity(PathBuf),
+    #[error("{} is missing or has lost its files, although the node has run before: put it back if it was moved", .0.display())]
+    LostStore(PathBuf),
     #[error("the node of {} is retired: {why}", .dir.display())]
     Retired { dir: PathBuf, why: String },
     #[error("the file system of {} is read-only: check the kernel log for disk errors, or remount it read-write", .0.display())]
@@ -190,12 +192,37 @@ impl DataDir {
         Ok(())
     }
 
+    /// Checks that a node that has run before still has its log and its engine. Opening them would
+    /// create empty ones, and RocksDB would delete the files that it no longer knows.
+    ///
+    /// # Errors
+    /// Returns [`OpenError::LostStore`] with the directory that is lost.
+    pub fn check_stores(&self) -> Result<(), OpenError> {
+        if self.identity.is_none_or(|it| it.incarnation.counter == 0) {
+            return Ok(());
+        }
+        let (engine, log) = (self.engine(), self.log());
+        for (exists, path) in [
+            (RocksStore::exists(&engine), engine),
+            (EngineLog::exists(&log), log),
+        ] {
+            if !exists.map_err(OpenError::io(&path))? {
+                return Err(OpenError::LostStore(path));
+            }
+        }
+        Ok(())
+    }
+
     /// Durably starts a new incarnation, with the next counter and a new random nonce. Returns
-    /// `None` if the directory is not assigned to a node yet.
+    /// `None` if the directory is not assigned to a node yet. Call it once the log and the engine
+    /// exist, because a counter above 0 records that they do.
     pub fn next_incarnation(&mut self) -> Result<Option<Incarnation>, OpenError> {
         let Some(identity) = self.identity else {
             return Ok(None);
         };
+        if identity.incarnation.counter == 0 {
+            sync_dir(&self.path).map_err(OpenError::io(&self.path))?;
+        }
         let (nonce, _) = Uuid::new_v4().as_u64_pair();
         let incarnation = Incarnation {
             counter: identity.incarnation.counter + 1,

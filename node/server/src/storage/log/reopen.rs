@@ -5,7 +5,8 @@
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -13,7 +14,7 @@ use kv_core::ids::ReplicaId;
 use kv_core::store::{Error, LogStore, LogWrite, RecoveredLog, Result};
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 
-use super::{LogConfig, OpenLog};
+use super::{LogConfig, OpenLog, scan};
 
 /// The log allows at most one removal for this many of its [`LogConfig::purge_bytes`] before it is
 /// reopened. A larger log takes longer to open, and its node has more memory.
@@ -55,6 +56,14 @@ impl EngineLog {
             dir,
             config: *config,
         })
+    }
+
+    /// Returns whether `dir` holds a log.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be listed.
+    pub fn exists(dir: &Path) -> io::Result<bool> {
+        scan::has_files(dir)
     }
 
     pub(super) fn current(&self) -> Result<MappedRwLockReadGuard<'_, OpenLog>> {

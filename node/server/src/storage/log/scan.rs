@@ -144,6 +144,11 @@ pub fn files(dir: &Path, queue: Queue) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(found)
 }
 
+/// Returns whether `dir` exists and has a file of the append queue, as every log does.
+pub fn has_files(dir: &Path) -> io::Result<bool> {
+    Ok(dir.try_exists()? && !files(dir, Queue::Append)?.is_empty())
+}
+
 /// Parses a raft-engine file name: a 16-digit sequence number, with the queue as the extension.
 pub fn parse_name(path: &Path) -> Option<(u64, Queue)> {
     let (seq, queue) = path.file_name()?.to_str()?.split_once('.')?;

@@ -231,6 +231,14 @@ impl RocksStore {
         Ok(store)
     }
 
+    /// Returns whether `dir` holds an engine.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be searched.
+    pub fn exists(dir: &Path) -> std::io::Result<bool> {
+        dir.join("CURRENT").try_exists()
+    }
+
     fn finish_jobs(&self) -> Result<()> {
         for (stage, job) in unfinished_jobs(&self.db)? {
             tracing::info!(stage, "finishing an install that a crash interrupted");
