@@ -11,6 +11,7 @@ from harness import backups
 from harness.backups import in_order, put_all, scan
 from harness.binaries import binary, run
 from harness.client import RawClient, create_table
+from harness.faults import Faults
 from harness.metrics import scrape
 from harness.process import is_alive
 from harness.traffic import Traffic
@@ -37,12 +38,12 @@ def stop_cleanly(rides):
     eventually("the nodes exit", lambda: not any(map(is_alive, pids)), 60)
 
 
-def spoil(rides, name, item):
-    """Flips a bit in the block that holds an item on a stopped node."""
+def locate(rides, name, item):
+    """Returns the table file of a stopped node that holds an item, and the item's offset."""
     for path in (rides.node_dir(name) / "data" / "engine").glob("*.sst"):
         offset = path.read_bytes().find(item["v"]["B"][100:150])
         if offset >= 0:
-            return flip_bit(path, offset)
+            return path, offset
     raise AssertionError(f"{name} has not flushed the item")
 
 
@@ -55,7 +56,7 @@ def cluster_with_bad_blocks(cluster, names, spec="", **options):
     time.sleep(1)
     stop_cleanly(rides)
     for at, name in enumerate(names):
-        spoil(rides, name, written[at * 500])
+        flip_bit(*locate(rides, name, written[at * 500]))
     return rides, in_order(written)
 
 
@@ -85,6 +86,25 @@ def test_two_nodes_with_bad_blocks_serve_every_item_and_are_replaced(cluster):
     rides.wait_for_condition("DataInconsistent", "False")
     assert len(list(rides.dir.glob("retired/*/rides-[12]/data/engine/DAMAGED"))) == 2, "the volumes are kept"
     assert "are intact" in command(rides, "verify")
+
+
+@pytest.mark.parametrize("sector", ["item", "footer"])
+def test_two_nodes_with_unreadable_sectors_keep_running_and_are_replaced(cluster, sector):
+    """The engine reads the footers of its files when it opens."""
+    damaged = ["rides-1", "rides-2"]
+    rides, written = cluster_with_bad_blocks(cluster, [])
+    faults = Faults(rides)
+    for name, item in zip(damaged, written[::500], strict=False):
+        path, offset = locate(rides, name, item)
+        faults.break_sector(name, path, offset if sector == "item" else path.stat().st_size - 1)
+    rides.start()
+    status, out, err = try_command(rides, "verify", TABLE)
+    assert status == 65 and "Input/output error" in err, (out, err)
+    assert scan(rides.client("rides-3", retries=10), TABLE) == written
+    names = wait_until_replaced(rides, damaged)
+    assert "exit status" not in rides.operator.output().replace("exit status: 0", "")
+    assert scan(rides.client(names[-1]), TABLE) == written
+    assert len(list(rides.dir.glob("retired/*/rides-[12]/data/engine/DAMAGED"))) == 2, "the volumes are kept"
 
 
 def test_every_item_is_readable_while_all_nodes_have_a_bad_block(cluster):
@@ -118,8 +138,13 @@ def test_the_periodic_scrub_finds_a_bad_block(cluster):
     eventually("a scrub is complete", lambda: "last compared" in rides.condition("DataInconsistent")[2], 60, every=0.5)
 
 
-def test_a_compaction_that_meets_a_bad_block_costs_only_a_restart(cluster):
-    rides, _ = cluster_with_bad_blocks(cluster, ["rides-1"], "  replicationFactor: 1\n", nodes=1)
+@pytest.mark.parametrize("fault", ["flipped", "unreadable"])
+def test_a_compaction_that_meets_a_bad_block_costs_only_a_restart(cluster, fault):
+    rides, written = cluster_with_bad_blocks(cluster, [], "  replicationFactor: 1\n", nodes=1)
+    if fault == "flipped":
+        flip_bit(*locate(rides, "rides-1", written[0]))
+    else:
+        Faults(rides).break_sector("rides-1", *locate(rides, "rides-1", written[0]))
     # Each clean stop flushes one file, and the eighth file starts a compaction.
     for n in range(10):
         rides.start()

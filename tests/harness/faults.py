@@ -22,7 +22,7 @@ from .netns import connection_packets
 from .process import STARTED
 
 #: The offsets of the entries in a node's fault file. See `faulty_disk.c`.
-SYNCS, READS, COMPACTIONS = 0, 16, 32
+SYNCS, READS, COMPACTIONS, BAD_INODE, BAD_OFFSET = 0, 16, 32, 48, 56
 NUMBER = struct.Struct("q")
 STALLED = -1
 
@@ -55,17 +55,26 @@ export LD_PRELOAD={disk}:{source}"""
 
     def slow_syncs(self, name, milliseconds):
         """Delays each `fsync` and `fdatasync` in the node's data directory."""
-        self._set_delay(name, SYNCS, milliseconds)
+        self._set(name, SYNCS, milliseconds)
 
     def stall_syncs(self, name):
-        self._set_delay(name, SYNCS, STALLED)
+        self._set(name, SYNCS, STALLED)
 
     def stall_reads(self, name):
-        self._set_delay(name, READS, STALLED)
+        self._set(name, READS, STALLED)
 
     def stall_compactions(self, name):
         """Stalls the writes of compactions. Flushes and the log are not affected."""
-        self._set_delay(name, COMPACTIONS, STALLED)
+        self._set(name, COMPACTIONS, STALLED)
+
+    def break_sector(self, name, path, offset):
+        """Fails each read of this byte of a file with EIO. A node has one bad sector at a time."""
+        # A second link keeps another file from getting the inode once the node deletes this one.
+        inode = path.stat().st_ino
+        (self.folder / f"inode-{inode}").unlink(missing_ok=True)
+        os.link(path, self.folder / f"inode-{inode}")
+        self._set(name, BAD_OFFSET, offset)
+        self._set(name, BAD_INODE, inode)
 
     def affected_calls(self, name, kind):
         """Returns how many `SYNCS`, `READS` or `COMPACTIONS` of a node have been delayed."""
@@ -74,11 +83,11 @@ export LD_PRELOAD={disk}:{source}"""
         content = path.read_bytes() if path.exists() else b""
         return NUMBER.unpack_from(content.ljust(6 * NUMBER.size, b"\0"), kind + NUMBER.size)[0]
 
-    def _set_delay(self, name, kind, milliseconds):
+    def _set(self, name, at, number):
         # The file must not be replaced or truncated, because the node has mapped it.
         fd = os.open(self.folder / "disks" / name, os.O_WRONLY | os.O_CREAT, 0o644)
         try:
-            os.pwrite(fd, NUMBER.pack(milliseconds), kind)
+            os.pwrite(fd, NUMBER.pack(number), at)
         finally:
             os.close(fd)
 
@@ -144,8 +153,8 @@ export LD_PRELOAD={disk}:{source}"""
 
     def _heal_nodes(self):
         for path in (self.folder / "disks").iterdir():
-            for kind in (SYNCS, READS, COMPACTIONS):
-                self._set_delay(path.name, kind, 0)
+            for kind in (SYNCS, READS, COMPACTIONS, BAD_INODE):
+                self._set(path.name, kind, 0)
         self.healed.set()
         while self.starvers:
             self.starvers.pop().join()

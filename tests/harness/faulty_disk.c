@@ -1,4 +1,5 @@
-/* Delays the syncs, reads and compactions below $FAULT_DIRECTORY, as $FAULT_FILE prescribes.
+/* Delays the syncs, reads and compactions below $FAULT_DIRECTORY, as $FAULT_FILE prescribes,
+   and fails the reads of a bad sector.
    The file is mapped into memory, so a change applies at once and a healthy disk costs nothing.
    The process tests and the benchmarks load this library with LD_PRELOAD. */
 #define _GNU_SOURCE
@@ -12,6 +13,7 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
+#include <sys/stat.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
@@ -19,14 +21,18 @@
 enum { SYNCS, READS, COMPACTIONS, KINDS };
 /* A negative delay stalls the calls. `calls` counts those that were delayed or stalled. */
 static struct fault { int64_t delay_ms, calls; } *faults;
+/* Follows the faults in the file. Reads of this byte of this inode fail with EIO. */
+static volatile struct sector { int64_t inode, offset; } *bad;
 static const char *directory;
 
 __attribute__((constructor)) static void map_faults(void) {
   directory = getenv("FAULT_DIRECTORY");
   int fd = open(getenv("FAULT_FILE"), O_RDWR | O_CREAT | O_CLOEXEC, 0644);
-  if (fd < 0 || ftruncate(fd, KINDS * sizeof *faults) != 0) abort();
-  faults = mmap(NULL, KINDS * sizeof *faults, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+  size_t bytes = KINDS * sizeof *faults + sizeof *bad;
+  if (fd < 0 || ftruncate(fd, bytes) != 0) abort();
+  faults = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
   if (faults == MAP_FAILED) abort();
+  bad = (struct sector *)(faults + KINDS);
   close(fd);
 }
 
@@ -61,17 +67,27 @@ static void delay(int kind, int fd) {
   errno = saved;
 }
 
-#define DELAYED(kind, type, name, parameters, arguments) \
-  type name parameters {                                 \
-    static type(*real) parameters;                       \
-    if (!real) real = dlsym(RTLD_NEXT, #name);           \
-    delay(kind, fd);                                     \
-    return real arguments;                               \
+/* A negative `at` stands for the position of the file. */
+static int is_unreadable(int fd, int64_t at, int64_t n) {
+  struct stat file;
+  if (!bad || !bad->inode || fstat(fd, &file) || (int64_t)file.st_ino != bad->inode) return 0;
+  if (at < 0) at = lseek(fd, 0, SEEK_CUR);
+  return is_affected(READS, fd) && at <= bad->offset && bad->offset < at + n;
+}
+
+#define FAULTY(kind, type, name, parameters, arguments, fails) \
+  type name parameters {                                       \
+    static type(*real) parameters;                             \
+    if (!real) real = dlsym(RTLD_NEXT, #name);                 \
+    delay(kind, fd);                                           \
+    if (fails) return errno = EIO, -1;                         \
+    return real arguments;                                     \
   }
+#define DELAYED(kind, type, name, parameters, arguments) FAULTY(kind, type, name, parameters, arguments, 0)
 DELAYED(SYNCS, int, fsync, (int fd), (fd))
 DELAYED(SYNCS, int, fdatasync, (int fd), (fd))
 DELAYED(COMPACTIONS, ssize_t, write, (int fd, const void *from, size_t n), (fd, from, n))
-DELAYED(READS, ssize_t, read, (int fd, void *to, size_t n), (fd, to, n))
 DELAYED(READS, ssize_t, readv, (int fd, const struct iovec *to, int n), (fd, to, n))
-DELAYED(READS, ssize_t, pread, (int fd, void *to, size_t n, off_t at), (fd, to, n, at))
-DELAYED(READS, ssize_t, pread64, (int fd, void *to, size_t n, off64_t at), (fd, to, n, at))
+FAULTY(READS, ssize_t, read, (int fd, void *to, size_t n), (fd, to, n), is_unreadable(fd, -1, n))
+FAULTY(READS, ssize_t, pread, (int fd, void *to, size_t n, off_t at), (fd, to, n, at), is_unreadable(fd, at, n))
+FAULTY(READS, ssize_t, pread64, (int fd, void *to, size_t n, off64_t at), (fd, to, n, at), is_unreadable(fd, at, n))

@@ -22,7 +22,7 @@ use super::verify::AccessOptions;
 use crate::exit::ExitStatus;
 use crate::runtime::clock::Clock;
 use crate::storage::rocks::ReadOnlyEngine;
-use crate::storage::{DataDir, EngineLog, LogConfig};
+use crate::storage::{DataDir, EngineLog, LogConfig, is_eio};
 
 /// How often the log of a running node is copied before it counts as damaged.
 const LOG_ATTEMPTS: usize = 10;
@@ -243,7 +243,7 @@ fn read_logs(dir: &Path, copy: &Path) -> store::Result<Vec<RecoveredLog>> {
     for _ in 0..LOG_ATTEMPTS {
         result = match copy_files(dir, copy) {
             Ok(()) => EngineLog::open(copy, &LogConfig::default()).and_then(|log| log.recover()),
-            Err(error) if !dir.exists() => Err(store::Error::Corrupt {
+            Err(error) if !dir.exists() || is_eio(&error) => Err(store::Error::Corrupt {
                 place: dir.display().to_string(),
                 detail: error.to_string(),
             }),

@@ -124,7 +124,7 @@ impl Node {
             version: on_version(dir.path(), None),
         };
         let recovered = log.recover().map_err(Failure::from);
-        let recovered = recovered.inspect_err(|failure| retire(dir.path(), failure))?;
+        let recovered = recovered.map_err(|failure| retire(dir.path(), failure))?;
         let known = !recovered.is_empty();
         let runtime = prepared
             .start(&runtime_config, store, log, Arc::new(NoNetwork), hooks)

@@ -97,7 +97,7 @@ impl Disk {
         cores: usize,
     ) -> Result<Disk, Failure> {
         let stores = Self::stores(&dir, buffer_scale, cores);
-        let (log, store) = stores.inspect_err(|failure| retire(dir.path(), failure))?;
+        let (log, store) = stores.map_err(|failure| retire(dir.path(), failure))?;
         Ok(Disk {
             incarnation: dir.next_incarnation()?.unwrap_or_default(),
             dir,

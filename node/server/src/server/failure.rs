@@ -8,7 +8,7 @@ use kv_probes::causes::describe;
 
 use crate::exit::ExitStatus;
 use crate::runtime::{self, FatalError};
-use crate::storage::{DataDir, OpenError};
+use crate::storage::{DataDir, OpenError, is_eio};
 use crate::telemetry::log_exit;
 
 /// The remedy for a disk that has lost data.
@@ -77,18 +77,22 @@ impl From<kv_core::store::Error> for Failure {
 }
 
 /// If the failure is corruption, durably retires the node's identity. Call it before the process
-/// exits.
-pub(super) fn retire(dir: &Path, failure: &Failure) {
-    if failure.status == ExitStatus::Corrupt {
-        mark_retired(dir, failure);
+/// exits with the result.
+pub(super) fn retire(dir: &Path, mut failure: Failure) -> Failure {
+    if failure.status == ExitStatus::Corrupt
+        && mark_retired(dir, &failure).is_err_and(|error| is_eio(&error))
+    {
+        // The whole volume fails, and may come back with all its data.
+        failure.status = ExitStatus::Io;
     }
+    failure
 }
 
-pub(super) fn mark_retired(dir: &Path, failure: &Failure) {
+pub(super) fn mark_retired(dir: &Path, failure: &Failure) -> std::io::Result<()> {
     // A retired node prints its own remedy.
-    if let Err(error) = DataDir::retire(dir, failure.message.trim_end_matches(REPLACE)) {
+    DataDir::retire(dir, failure.message.trim_end_matches(REPLACE)).inspect_err(|error| {
         tracing::error!(%error, "cannot record on disk that this node is retired");
-    }
+    })
 }
 
 /// Terminates the process. The node's guarantees may no longer hold, and other threads could keep
@@ -113,8 +117,7 @@ pub(super) fn start_failure(dir: &Path, error: runtime::StartError) -> Failure {
         }
         runtime::StartError::Thread(_) => Failure::new(ExitStatus::System, describe(&error)),
     };
-    retire(dir, &failure);
-    failure
+    retire(dir, failure)
 }
 
 #[cfg(test)]

@@ -22,11 +22,9 @@ pub(super) fn on_fatal(dir: &Path) -> runtime::OnFatal {
         let failure = Failure::from(error);
         if has_other_history {
             // At its next start, the node might meet only peers that cannot tell.
-            mark_retired(&dir, &failure);
-        } else {
-            retire(&dir, &failure);
+            let _ = mark_retired(&dir, &failure);
         }
-        terminate(&failure)
+        terminate(&retire(&dir, failure))
     })
 }
 

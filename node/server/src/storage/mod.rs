@@ -28,6 +28,7 @@ use std::io;
 use std::path::Path;
 
 use kv_core::store::Error;
+use rustix::io::Errno;
 
 /// Converts a file system error to [`Error::Full`] if freeing space would help, and otherwise to
 /// [`Error::Failed`].
@@ -39,12 +40,30 @@ pub(crate) fn io_error(action: &str, path: &Path, error: &io::Error) -> Error {
     }
 }
 
-/// Reads a file. Returns `None` only if it does not exist.
-fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Error> {
-    match std::fs::read(path) {
+/// Whether an error is `EIO`, with which a disk reports a sector that it cannot read.
+pub(crate) fn is_eio(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::IO)
+}
+
+/// Reads a file. Returns `None` only if it does not exist. A repeated `EIO` is corruption.
+pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Error> {
+    match std::fs::read(path).or_else(|_| std::fs::read(path)) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if is_eio(&error) => Err(corrupt(path, error.to_string())),
         Err(error) => Err(io_error("reading", path, &error)),
+    }
+}
+
+/// Reads a file that must exist.
+fn read(path: &Path) -> Result<Vec<u8>, Error> {
+    read_if_exists(path)?.ok_or_else(|| corrupt(path, "it is missing".into()))
+}
+
+fn corrupt(path: &Path, detail: String) -> Error {
+    Error::Corrupt {
+        place: path.display().to_string(),
+        detail,
     }
 }
 

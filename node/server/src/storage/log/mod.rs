@@ -49,7 +49,7 @@ use self::files::LogFiles;
 use self::record::{WATERMARK_GROUP, WATERMARK_KEY};
 pub use self::reopen::EngineLog;
 use self::synced::{Queue, WatermarkFile};
-use super::{io_error, sync_dir};
+use super::{io_error, read, sync_dir};
 
 /// The key of the (index, term) before the first entry. The value is 16 bytes, little endian.
 const BASE: &[u8] = b"b";
@@ -233,7 +233,7 @@ impl OpenLog {
             let files = scan::files(&self.dir, queue)
                 .map_err(|error| io_error("listing", &self.dir, &error))?;
             for (seq, path) in files {
-                let bytes = fs::read(&path).map_err(|error| io_error("reading", &path, &error))?;
+                let bytes = read(&path)?;
                 for batch in record::batches(&bytes, seq) {
                     for (replica, appended_end) in batch.appended() {
                         if let Some((log, end)) = logs.get_mut(&replica) {

@@ -28,7 +28,7 @@ use kv_core::store::{Error, Result};
 
 use super::synced::{self, FilePosition, Queue, WatermarkFile, Watermarks};
 use super::verify::{FileStatus, verify_file};
-use crate::storage::{io_error, read_if_exists, sync_dir};
+use crate::storage::{corrupt, io_error, read, read_if_exists, sync_dir};
 
 /// A repair to make before raft-engine opens the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub fn watermarks(dir: &Path) -> Result<Watermarks> {
 
 /// Reads a file of an open log, and verifies its records below the watermark `synced`.
 pub fn read_verified(path: &Path, seq: u64, synced: FilePosition) -> Result<Vec<u8>> {
-    let bytes = fs::read(path).map_err(|error| io_error("reading", path, &error))?;
+    let bytes = read(path)?;
     let offset = match verify_file(&bytes, seq) {
         FileStatus::Valid => return Ok(bytes),
         FileStatus::NoHeader => 0,
@@ -179,7 +179,7 @@ fn inspect_queue(
     }
     let mut last = true;
     for (seq, path) in files.iter().rev() {
-        let bytes = fs::read(path).map_err(|error| io_error("reading", path, &error))?;
+        let bytes = read(path)?;
         let needed = if synced.seq == *seq { synced.offset } else { 0 };
         if last && synced.seq > *seq {
             return Err(corrupt(
@@ -231,11 +231,4 @@ fn inspect_queue(
         });
     }
     Ok(())
-}
-
-fn corrupt(path: &Path, detail: String) -> Error {
-    Error::Corrupt {
-        place: path.display().to_string(),
-        detail,
-    }
 }

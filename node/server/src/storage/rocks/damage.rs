@@ -4,15 +4,32 @@
 //! damaged engine therefore runs without compactions, which also lifts RocksDB's limits on the
 //! number of files. The file `DAMAGED` keeps that setting across restarts.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use kv_core::store::{ColumnFamily, Error, Result};
 
 use super::{Db, family, jobs};
-use crate::storage::read_if_exists;
+use crate::storage::{is_eio, read_if_exists};
 
 const FILE: &str = "DAMAGED";
+/// How RocksDB's message about a failed read begins. "N len N: path: cause" follows.
+pub(super) const FAILED_READ: &str = "While pread offset ";
+
+/// Whether an error message of RocksDB is about a read that fails with `EIO` when it is repeated.
+/// The bytes are then as lost as those of a block that fails its checksum.
+pub(super) fn is_bad_sector(message: &str) -> bool {
+    let repeat = || {
+        let (offset, rest) = message.split_once(FAILED_READ)?.1.split_once(" len ")?;
+        let (length, rest) = rest.split_once(": ")?;
+        let file = File::open(rest.rsplit_once(": ")?.0).ok()?;
+        let mut bytes = vec![0; length.parse().ok()?];
+        file.read_exact_at(&mut bytes, offset.parse().ok()?).err()
+    };
+    repeat().is_some_and(|error| is_eio(&error))
+}
 
 #[derive(Debug)]
 pub(super) struct Damage {
@@ -26,7 +43,11 @@ impl Damage {
     /// Reads the file in the engine's directory.
     pub fn load(dir: &Path) -> Result<Damage> {
         let path = dir.join(FILE);
-        let text = read_if_exists(&path)?.map(|bytes| {
+        let bytes = match read_if_exists(&path) {
+            Err(Error::Corrupt { .. }) => Some(Vec::new()),
+            read => read?,
+        };
+        let text = bytes.map(|bytes| {
             if bytes.is_empty() {
                 "corrupt data in engine".to_owned()
             } else {

@@ -136,7 +136,8 @@ fn families(options: &Options) -> Vec<rocksdb::ColumnFamilyDescriptor> {
 
 /// Whether an error is about the content of an SST file, and not about a lost one or the manifest.
 fn is_bad_table_file(error: &Error) -> bool {
-    let is_about_content = |detail: &str| detail.contains("checksum") || detail.contains("magic");
+    let signs = ["checksum", "magic", damage::FAILED_READ];
+    let is_about_content = |detail: &str| signs.iter().any(|sign| detail.contains(sign));
     matches!(error, Error::Corrupt { detail, .. } if detail.contains(".sst") && is_about_content(detail))
 }
 
@@ -553,7 +554,7 @@ fn full_to_fatal(error: Error) -> Error {
 fn store_error(action: &str, error: rocksdb::Error) -> Error {
     let text = format!("{action}: {error}");
     match error.kind() {
-        ErrorKind::Corruption => Error::Corrupt {
+        kind if kind == ErrorKind::Corruption || damage::is_bad_sector(&text) => Error::Corrupt {
             place: "engine".into(),
             detail: text,
         },
