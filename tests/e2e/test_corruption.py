@@ -33,7 +33,8 @@ def items(count=2000, seed=0):
 
 def stop_cleanly(rides):
     """Stops the operator and all nodes, which flush their engines."""
-    rides.kill_operator()
+    if rides.operator:
+        rides.kill_operator()
     pids = [rides.send_signal(name, signal.SIGTERM) for name in rides.names]
     eventually("the nodes exit", lambda: not any(map(is_alive, pids)), 60)
 

@@ -182,10 +182,13 @@ def test_an_engine_that_cannot_open_retires_the_node(cluster):
 
 def test_log_corruption_retires_the_node(cluster):
     rides = cluster_with_stopped_node(cluster)
-    files = sorted((rides.node_dir("rides-2") / "data" / "log").glob("*.raftlog"))
+    log = rides.node_dir("rides-2") / "data" / "log"
+    # A crash leaves no checkpoint, and the lost records may hold votes.
+    shutil.rmtree(log / "checkpoint")
+    files = sorted(log.glob("*.raftlog"))
     content = files[-1].read_bytes().rstrip(b"\0")
     assert len(content) > 100_000, "the log holds what was written"
-    flip_bit(files[-1], len(content) // 2)
+    files[-1].write_bytes(content[:50_000] + bytes(20_000) + content[70_000:])
     rides.start(wait=False)
     rides.operator.wait_for_line("rides-2 terminated: exit status: 65", 60)
     output = rides.operator.output()

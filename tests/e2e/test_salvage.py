@@ -154,7 +154,7 @@ def test_each_row_comes_from_a_volume_that_can_read_it(cluster, directory):  # n
 def test_a_volume_with_a_corrupt_log_is_read_but_not_trusted(cluster, directory):  # noqa: F811
     rides, written = cluster_with_bad_blocks(cluster, [])
     lose(rides, ["rides-1"])
-    flip_bit(min((rides.node_dir("rides-2") / "data" / "log").glob("*.raftlog")), 100)
+    flip_bit(min((rides.node_dir("rides-2") / "data" / "log").glob("*.raftlog")), 75)
     report = salvage(rides, directory)
     assert "its log cannot be read" in report and "possibly stale" in report, report
     assert scan(restored(directory, report), TABLE) == written

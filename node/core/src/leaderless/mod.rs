@@ -35,7 +35,7 @@ use self::gateway::{QuorumGateway, Shared};
 pub use self::page::page_of;
 use self::replica::Replicas;
 pub use self::replica::{hint_key, row_of_hint};
-pub(crate) use self::replica::{journaled_writes, stored_ranges};
+pub(crate) use self::replica::{applied_entries, journaled_writes, stored_ranges};
 pub use self::status::{Counts, Status};
 use crate::context::Context;
 use crate::context::io::Request;

@@ -46,7 +46,7 @@ pub use crate::meta_replica::{
     BlockedSplits, IndexBuild, IndexPhases, SchedulerStatus, ScrubProgress,
 };
 pub use crate::replica::flush::{FLUSH_ENGINE_BYTES, LOGS_MAX};
-pub use crate::replica::recover::Error as RecoverError;
+pub use crate::replica::recover::{Error as RecoverError, applied_entries};
 
 use crate::changefeed::ChangefeedWorker;
 use crate::context::Context;

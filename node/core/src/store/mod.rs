@@ -313,6 +313,22 @@ pub trait LogStore: Send + Sync + fmt::Debug {
     /// because their old entries prevent much space from being reclaimed.
     fn purge(&self) -> Result<Vec<ReplicaId>>;
 
+    /// Verifies the files. If they are damaged, replaces them with the records that `store` still
+    /// needs, and returns true. Fails if such a record is damaged.
+    fn repair(&self, _store: &dyn Store) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Returns the damage that was found since the start, even if it has been repaired.
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
+    /// Flushes `store`, and prepares for a fast and safe start. No append may follow.
+    fn close(&self, store: &dyn Store) -> Result<()> {
+        store.flush()
+    }
+
     /// Returns the size on disk, in bytes.
     fn bytes(&self) -> u64;
 }

@@ -42,14 +42,19 @@ pub fn has_header(file: &[u8]) -> bool {
         && rest.get(8..16) == Some(&[0; 8])
 }
 
-/// A batch with valid checksums.
+/// A batch whose items have a valid checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch<'a> {
     pub bytes: usize,
+    entries: &'a [u8],
     items: &'a [u8],
 }
 
 impl Batch<'_> {
+    pub fn has_valid_entries(&self) -> bool {
+        self.entries.is_empty() || checked(self.entries, 0).is_some()
+    }
+
     pub fn watermark(&self) -> Option<FilePosition> {
         items(self.items).find_map(|(group, item)| match item {
             Item::Put { key, value } if group == WATERMARK_GROUP && key == WATERMARK_KEY => {
@@ -84,6 +89,11 @@ enum Item<'a> {
 /// Parses the batch at the start of `bytes` in file `seq`. Returns `None` if it is incomplete or
 /// invalid.
 pub fn batch(bytes: &[u8], seq: u64) -> Option<Batch<'_>> {
+    batch_with_any_entries(bytes, seq).filter(Batch::has_valid_entries)
+}
+
+/// Like [`batch`], but does not verify the contents of the entries.
+pub fn batch_with_any_entries(bytes: &[u8], seq: u64) -> Option<Batch<'_>> {
     let header = bytes.first_chunk::<BATCH_HEADER_BYTES>()?;
     let (length, offset) = header.split_first_chunk::<8>()?;
     let length = u64::from_be_bytes(*length);
@@ -94,11 +104,9 @@ pub fn batch(bytes: &[u8], seq: u64) -> Option<Batch<'_>> {
     let batch = bytes.get(..usize::try_from(length >> 8).ok()?)?;
     let entries = batch.get(BATCH_HEADER_BYTES..offset)?;
     let items = checked(batch.get(offset..)?, seq as u32)?;
-    if !entries.is_empty() {
-        checked(entries, 0)?;
-    }
     Some(Batch {
         bytes: batch.len(),
+        entries,
         items,
     })
 }

@@ -18,16 +18,24 @@ pub enum FileStatus {
 
 /// Verifies `bytes`, the entire contents of the file with sequence number `seq`.
 pub fn verify_file(bytes: &[u8], seq: u64) -> FileStatus {
+    verify_with_entries_from(bytes, seq, FilePosition::default())
+}
+
+/// Like [`verify_file`], but accepts damaged entries in the batches before the position `from`.
+pub fn verify_with_entries_from(bytes: &[u8], seq: u64, from: FilePosition) -> FileStatus {
     if !record::has_header(bytes) {
         return FileStatus::NoHeader;
     }
     let mut at = FILE_HEADER_BYTES;
     while at < bytes.len() {
-        match record::batch(&bytes[at..], seq) {
+        let offset = at as u64;
+        let is_exempt = FilePosition { seq, offset } < from;
+        let batch = record::batch_with_any_entries(&bytes[at..], seq);
+        match batch.filter(|batch| is_exempt || batch.has_valid_entries()) {
             Some(batch) => at += batch.bytes,
             None => {
                 return FileStatus::InvalidBatch {
-                    at: at as u64,
+                    at: offset,
                     synced_later: highest_watermark(&bytes[at + 1..], seq),
                 };
             }

@@ -261,7 +261,10 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     let list = || -> io::Result<Vec<_>> {
         let names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name()));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
-        names.retain(|name| !name.to_string_lossy().starts_with("spare."));
+        names.retain(|name| {
+            let name = name.to_string_lossy();
+            !name.starts_with("spare.") && !name.starts_with("checkpoint")
+        });
         names.sort_by_key(|name| (name != "synced", name.clone()));
         Ok(names)
     };

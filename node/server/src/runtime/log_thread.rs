@@ -80,7 +80,14 @@ pub fn run(
 }
 
 /// Purges truncated files on request and periodically, until the log thread has stopped.
-pub fn purge(log: &dyn LogStore, requests: &Receiver<()>, mailboxes: &Mailboxes, fatal: &OnFatal) {
+/// `repair` follows a failed purge, and returns whether it has removed the cause.
+pub fn purge(
+    log: &dyn LogStore,
+    repair: impl Fn() -> Result<bool, Error>,
+    requests: &Receiver<()>,
+    mailboxes: &Mailboxes,
+    fatal: &OnFatal,
+) {
     while requests.recv_timeout(PURGE_INTERVAL_MAX) != Err(RecvTimeoutError::Disconnected) {
         match log.purge() {
             Ok(replicas) if !replicas.is_empty() => {
@@ -93,10 +100,11 @@ pub fn purge(log: &dyn LogStore, requests: &Receiver<()>, mailboxes: &Mailboxes,
                 tracing::warn!(%why, "cannot purge old log files; will retry")
             }
             // An unreadable record would pin its file and all later ones until the disk is full.
-            Err(error) => {
-                fatal(FatalError::from(error));
-                return;
-            }
+            Err(error) => match repair() {
+                Ok(true) => {}
+                Ok(false) => return fatal(FatalError::from(error)),
+                Err(error) => return fatal(FatalError::from(error)),
+            },
         }
     }
 }

@@ -11,6 +11,7 @@
 //! - `reactor_task`: the task that drives one reactor.
 //! - [`mailbox`]: the channels into the reactors.
 //! - `log_thread` and `engine_thread`: the threads for log appends, flushes and installations.
+//! - `log_scrub`: verifies and repairs the log.
 //! - `health_thread`: the thread that compares the node with its peers.
 //! - `backlog_thread`: the thread that measures how far the engine is behind.
 //! - [`reads`]: engine reads with bounded latency and memory.
@@ -33,6 +34,7 @@ mod engine_thread;
 mod health_thread;
 mod invalidations;
 pub mod large_responses;
+mod log_scrub;
 mod log_thread;
 pub mod mailbox;
 mod reactor_task;
@@ -59,6 +61,7 @@ use tokio::sync::watch;
 use self::clock::Clock;
 pub use self::disk_full::OnFull;
 use self::disk_full::SpaceWaiter;
+use self::log_scrub::LogScrubber;
 use self::mailbox::{Event, Mailboxes};
 pub use self::read_errors::ReadErrors;
 use crate::machine::Memory;
@@ -211,6 +214,7 @@ impl Config {
 pub struct Runtime {
     pub mailboxes: Arc<Mailboxes>,
     pub store: Arc<dyn Store>,
+    log: Arc<dyn LogStore>,
     reactors: Vec<tokio::task::JoinHandle<()>>,
     threads: Vec<JoinHandle<()>>,
     space_waiter: SpaceWaiter,
@@ -310,7 +314,7 @@ impl Prepared {
             version,
         } = hooks;
         let space_waiter = SpaceWaiter::new(full);
-        if let Some(detail) = store.damage() {
+        if let Some(detail) = store.damage().or_else(|| log.damage()) {
             mailboxes.health.on_damage(&detail);
         }
         let logs = log.recover().map_err(StartError::Log)?;
@@ -325,6 +329,8 @@ impl Prepared {
         let (mut tasks, mut threads) = (Vec::new(), Vec::new());
         let (engine_sender, engine_receiver) = bounded(ENGINE_JOBS);
         let seen = mailboxes.view();
+        let log_scrubber = LogScrubber::new(log.clone(), store.clone(), mailboxes.health.clone());
+        let log_scrubber = Arc::new(log_scrubber);
         for (number, (receiver, notifications)) in receivers.into_iter().enumerate() {
             let reactor_config = config.for_reactor(
                 number as u32,
@@ -347,6 +353,7 @@ impl Prepared {
                 mailboxes: mailboxes.clone(),
                 store: store.clone(),
                 log: log_sender.clone(),
+                log_scrubber: log_scrubber.clone(),
                 engine: engine_sender.clone(),
                 network: network.clone(),
                 fatal: fatal.clone(),
@@ -375,13 +382,15 @@ impl Prepared {
         let (purge, purges) = bounded(1);
         let (thread_mailboxes, purge_log, stop) = (mailboxes.clone(), log.clone(), fatal.clone());
         threads.push(spawn("log purge".into(), move || {
-            log_thread::purge(&*purge_log, &purges, &thread_mailboxes, &stop)
+            let repair = || log_scrubber.repair();
+            log_thread::purge(&*purge_log, repair, &purges, &thread_mailboxes, &stop)
         })?);
         let (thread_mailboxes, stop, waiter) =
             (mailboxes.clone(), fatal.clone(), space_waiter.clone());
+        let append_log = log.clone();
         threads.push(spawn("log".into(), move || {
             log_thread::run(
-                &*log,
+                &*append_log,
                 &log_receiver,
                 &purge,
                 &thread_mailboxes,
@@ -403,6 +412,7 @@ impl Prepared {
         Ok(Runtime {
             mailboxes,
             store,
+            log,
             reactors,
             threads,
             space_waiter,
@@ -431,8 +441,8 @@ pub enum StartError {
 }
 
 impl Runtime {
-    /// Stops all reactors and threads after their queued work, and flushes the engine so that the
-    /// next start is fast.
+    /// Stops all reactors and threads after their queued work, and closes the log, which
+    /// flushes the engine.
     pub async fn stop(self) {
         self.space_waiter.stop_waiting();
         drop(self.stop_health);
@@ -444,15 +454,15 @@ impl Runtime {
             let _ = reactor.await;
         }
         self.mailboxes.events.flush();
-        let (threads, store) = (self.threads, self.store);
+        let (threads, store, log) = (self.threads, self.store, self.log);
         let flushed = tokio::task::spawn_blocking(move || {
             for thread in threads {
                 let _ = thread.join();
             }
-            store.flush()
+            log.close(&*store)
         });
         if let Ok(Err(error)) = flushed.await {
-            tracing::warn!(%error, "cannot flush the engine at shutdown; the next start will replay more of the log");
+            tracing::warn!(%error, "cannot write a checkpoint at shutdown; the next start needs all of the log");
         }
     }
 }

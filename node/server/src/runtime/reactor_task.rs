@@ -31,6 +31,7 @@ use tokio::task::{block_in_place, yield_now};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::disk_full::SpaceWaiter;
+use super::log_scrub::LogScrubber;
 use super::mailbox::{ChargedResponse, Event, Mailboxes, TransactResponse};
 use super::reads::{self, InlineReader};
 use super::{
@@ -87,6 +88,7 @@ pub struct ReactorTask {
     pub mailboxes: Arc<Mailboxes>,
     pub store: Arc<dyn Store>,
     pub log: Sender<log_thread::Job>,
+    pub log_scrubber: Arc<LogScrubber>,
     pub engine: Sender<engine_thread::Job>,
     pub network: Arc<dyn Network>,
     pub fatal: OnFatal,
@@ -584,17 +586,22 @@ impl ReactorTask {
         }
     }
 
-    /// Takes a snapshot now, and hashes it on a blocking thread.
+    /// Takes a snapshot now, and hashes it on a blocking thread. A node whose log is damaged
+    /// returns no checksum, so that the pass cannot succeed before the damage is reported.
     fn checksum(&self, group: GroupId, index: u64, request: ChecksumRequest) {
         let (errors, mailboxes, reactor) =
             (self.read_errors(), self.mailboxes.clone(), self.number);
         let snapshot = self.store.snapshot();
+        let pass = self.seen.state.running_scrub().map_or(0, |it| it.pass);
+        let log = self.log_scrubber.clone();
         run_blocking(move || {
             let checksum = snapshot.and_then(|snapshot| request.run(&*snapshot));
+            let checksum = checksum.map_err(|error| errors.handle(error)).ok();
+            let is_log_intact = log.is_intact(pass);
             let input = Input::Checksummed {
                 group,
                 index,
-                checksum: checksum.map_err(|error| errors.handle(error)).ok(),
+                checksum: checksum.filter(|_| is_log_intact),
             };
             mailboxes.notify(reactor, input);
         });

@@ -159,7 +159,7 @@ fn purge_does_not_block_appends() {
     thread::scope(|scope| {
         let (purge, purges) = bounded(1);
         let (log, mailboxes) = (&log, &mailboxes);
-        scope.spawn(move || log_thread::purge(log, &purges, mailboxes, &fatal()));
+        scope.spawn(move || log_thread::purge(log, || Ok(false), &purges, mailboxes, &fatal()));
         scope.spawn(move || {
             let (space_waiter, fatal) = (space_waiter(), fatal());
             log_thread::run(log, &log_receiver, &purge, mailboxes, &space_waiter, &fatal);
@@ -204,7 +204,7 @@ fn corrupt_record_during_purge_is_fatal() {
     let (ends, ended) = unbounded();
     let fatal: OnFatal = Arc::new(move |error| ends.send(error).unwrap());
     let mailboxes = Prepared::new(&config()).mailboxes;
-    log_thread::purge(&log, &purges, &mailboxes, &fatal);
+    log_thread::purge(&log, || Ok(false), &purges, &mailboxes, &fatal);
     assert!(matches!(ended.try_recv(), Ok(FatalError::Corrupt(_))));
 }
 
@@ -289,7 +289,9 @@ fn reactor_task(
         Arc::default(),
     );
     let now = mailboxes.clock.now();
+    let (log, health) = (Arc::new(MemoryLog::default()), mailboxes.health.clone());
     reactor_task::ReactorTask {
+        log_scrubber: Arc::new(LogScrubber::new(log, store.clone(), health)),
         reactor: Reactor::start(reactor_config, &*store, &[], now).unwrap(),
         number: 0,
         receiver,

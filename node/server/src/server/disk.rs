@@ -120,6 +120,9 @@ impl Disk {
             "sized the node"
         );
         let store = RocksStore::open(dir.engine(), dir.staging(), &config)?;
+        if log.damage().is_some() {
+            log.repair(&store)?;
+        }
         Ok((Arc::new(log), Arc::new(store)))
     }
 }

@@ -205,13 +205,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::dev(config(dir.path())).await.unwrap();
         node.stop().await;
+        // A crash leaves no checkpoint.
+        std::fs::remove_dir_all(dir.path().join("log/checkpoint")).unwrap();
         let logs = std::fs::read_dir(dir.path().join("log")).unwrap();
         let mut logs: Vec<PathBuf> = logs.map(|file| file.unwrap().path()).collect();
         logs.retain(|file| file.extension().is_some_and(|end| end == "raftlog"));
         logs.sort();
         let mut bytes = std::fs::read(&logs[0]).unwrap();
-        // Corrupt a byte after the file header, in the part that was synced.
-        bytes[100] ^= 0x10;
+        // Corrupt the header of the first batch, which was synced.
+        bytes[75] ^= 0x10;
         std::fs::write(&logs[0], bytes).unwrap();
         let found = failure(dir.path()).await;
         assert_eq!(found.status, ExitStatus::Corrupt, "{found}");

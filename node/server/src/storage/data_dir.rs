@@ -7,6 +7,7 @@
 //!   engine/    RocksDB
 //!   staging/   staged data that is not installed yet
 //!   log/       raft-engine
+//!   log.damaged/  the files of a log that was replaced by its checkpoint
 //!   scratch/   temporary files of restores and exports; emptied at each start
 //!   ballast    reserved space that is released when the disk is full
 //!   retired    why this node must never rejoin; exists only if the directory was found to be

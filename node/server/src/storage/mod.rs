@@ -67,6 +67,16 @@ fn corrupt(path: &Path, detail: String) -> Error {
     }
 }
 
+/// Removes a directory with its contents, if it exists.
+fn remove_dir(dir: &Path) -> Result<(), Error> {
+    match std::fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(io_error("removing", dir, &error))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Makes a directory's entries durable.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()

@@ -30,7 +30,7 @@ use crate::time::{Hlc, HlcTimestamp, Now};
 use crate::wire::quorum::ReplicaResponse;
 
 /// The term of all entries.
-const TERM: u64 = 1;
+pub(super) const TERM: u64 = 1;
 /// The first byte of the journals' keys in [`ColumnFamily::State`].
 pub(super) const STATE_PREFIX: u8 = b'l';
 

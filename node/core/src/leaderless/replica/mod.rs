@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::journal::{Journal, state_range};
 pub use self::ranges::LocalReplica;
+pub(crate) use self::recover::applied_entries;
 use self::rows::data_range;
 pub use self::rows::{expires_items, hint_key, is_first_member, row_of_hint};
 pub(crate) use self::salvage::{journaled_writes, stored_ranges};

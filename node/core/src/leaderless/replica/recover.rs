@@ -6,17 +6,17 @@ use bytes::Bytes;
 
 use super::Replicas;
 use super::journal::{
-    Journal, JournalEntry, JournalState, KeyKind, STATE_PREFIX, parse_state_key, state_key,
+    Journal, JournalEntry, JournalState, KeyKind, STATE_PREFIX, TERM, parse_state_key, state_key,
 };
 use super::ranges::{LocalReplica, LocalReplicaState};
 use super::tree::{Tree, TreeLeaf};
 use crate::context::Context;
 use crate::context::io::{Fatal, Output};
 use crate::context::outbox::Outbox;
-use crate::ids::GroupId;
+use crate::ids::{GroupId, ReplicaId};
 use crate::meta::leaderless::leaf_of;
 use crate::replica::recover::Error;
-use crate::store::{Batch, ColumnFamily, KeyRange, Op, Reader, RecoveredLog, root_of_log};
+use crate::store::{Batch, ColumnFamily, JOURNAL_BIT, KeyRange, Op, Reader, RecoveredLog, root_of_log};
 use crate::stored::{self, Undecodable};
 
 /// The rows that one journal has in [`ColumnFamily::State`].
@@ -30,7 +30,7 @@ impl Replicas {
         store: &dyn Reader,
         logs: &[RecoveredLog],
     ) -> Result<(), Error> {
-        let mut stored = read_state(cx, store)?;
+        let mut stored = read_state(store, |root| cx.owns(GroupId(root)))?;
         for log in logs {
             let Some(root) = root_of_log(log.replica).filter(|root| cx.owns(GroupId(*root))) else {
                 continue;
@@ -65,8 +65,18 @@ fn inconsistent(outbox: &mut Outbox, root: u64) {
     outbox.push(Output::Fatal(Fatal::Inconsistent(why)));
 }
 
-/// Reads the state of this reactor's journals, by root partition.
-fn read_state(cx: &Context, store: &dyn Reader) -> Result<BTreeMap<u64, StateRows>, Error> {
+/// Returns the index and the term of the last entry that the engine has from each journal.
+pub(crate) fn applied_entries(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, (u64, u64)>, Error> {
+    let mut applied = BTreeMap::new();
+    for (root, rows) in read_state(store, |_| true)? {
+        let state = journal_state(root, &rows)?;
+        applied.extend(state.map(|state| (ReplicaId(JOURNAL_BIT | root), (state.index, TERM))));
+    }
+    Ok(applied)
+}
+
+/// Reads the state of the wanted journals, by root partition.
+fn read_state(store: &dyn Reader, is_wanted: impl Fn(u64) -> bool) -> Result<BTreeMap<u64, StateRows>, Error> {
     let range = KeyRange {
         column_family: ColumnFamily::State,
         start: Bytes::from_static(&[STATE_PREFIX]),
@@ -76,7 +86,7 @@ fn read_state(cx: &Context, store: &dyn Reader) -> Result<BTreeMap<u64, StateRow
     let mut bad = None;
     store.scan(&range, false, &mut |key, value| {
         match parse_state_key(key) {
-            Ok((root, ..)) if cx.owns(GroupId(root)) => {
+            Ok((root, ..)) if is_wanted(root) => {
                 let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
                 all.entry(root).or_default().insert(key, value);
             }

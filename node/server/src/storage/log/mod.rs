@@ -6,6 +6,7 @@
 //!   open   ─► scan.rs (torn or corrupt?) ─► cut the torn tail ─► sync the rest ─► Engine::open
 //! ```
 //!
+//! - `checkpoint`: a copy of the needed records, which replaces a damaged log.
 //! - `files`: the file system layer below raft-engine.
 //! - `recycle`: spare files that new log files overwrite.
 //! - `reopen`: bounds the memory that raft-engine keeps for removed logs.
@@ -15,8 +16,8 @@
 //! records how much of the log is durable.
 //!
 //! Invariants:
-//! - The data of a synced append is present at the next open, or the open fails with
-//!   [`Error::Corrupt`].
+//! - The data of a synced append is present after the next recovery, unless the engine has flushed
+//!   it. Otherwise the recovery fails with [`Error::Corrupt`].
 //! - One sync covers the appends of all waiting threads.
 //! - A failed sync aborts the process.
 //!
@@ -26,6 +27,7 @@
 //! at or below the base. None can reappear above the base: each append of entries truncates all
 //! later ones, and a log without entries gets an empty entry at its base.
 
+mod checkpoint;
 mod files;
 mod recycle;
 mod reopen;
@@ -97,16 +99,29 @@ struct OpenLog {
     /// that file is deleted. Appends that replace entries also hold it shared, and wait for it.
     purging: RwLock<()>,
     purge_failed: AtomicBool,
+    /// The damage that did not prevent the log from opening.
+    damage: Option<String>,
     dir: PathBuf,
 }
 
 impl OpenLog {
     fn open(dir: PathBuf, config: &LogConfig) -> Result<OpenLog> {
         let parent = dir.parent().unwrap_or(Path::new("."));
+        checkpoint::finish_restore(&dir)?;
         fs::create_dir_all(&dir)
             .and_then(|()| sync_dir(parent))
             .map_err(|error| io_error("creating", &dir, &error))?;
-        let repairs = scan::inspect(&dir, &scan::watermarks(&dir)?)?;
+        let (repairs, damage) = match inspect(&dir) {
+            Err(error @ Error::Corrupt { .. }) => {
+                let repairs = match checkpoint::restore(&dir)? {
+                    Some(repairs) => repairs,
+                    None => scan::inspect_without_entries(&dir, &scan::watermarks(&dir)?)?,
+                };
+                (repairs, Some(error.to_string()))
+            }
+            repairs => (repairs?, None),
+        };
+        checkpoint::discard(&dir)?;
         scan::apply(&repairs)?;
         let watermark_file = WatermarkFile::open(&dir)
             .map_err(|error| io_error("opening the sync watermark in", &dir, &error))?;
@@ -125,12 +140,18 @@ impl OpenLog {
             spans: Mutex::default(),
             purging: RwLock::default(),
             purge_failed: AtomicBool::new(false),
+            damage,
             dir,
         };
         let span_of = |replica| Ok((ReplicaId(replica), log.span_of(replica)?));
         let spans: Result<Spans> = log.replicas().map(span_of).collect();
         *log.spans.lock() = spans?;
         Ok(log)
+    }
+
+    /// Verifies the files. No purge may run, and a concurrent append can look like damage.
+    fn verify(&self) -> Result<()> {
+        scan::inspect(&self.dir, &self.synced.get()).map(drop)
     }
 
     /// Builds the batch for an append. `before[i]` is the span of the log that `writes[i]` applies
@@ -338,6 +359,11 @@ impl OpenLog {
             .map(ReplicaId)
             .collect())
     }
+}
+
+/// Verifies the files of a closed log, and returns the repairs that they need.
+fn inspect(dir: &Path) -> Result<Vec<scan::Repair>> {
+    scan::inspect(dir, &scan::watermarks(dir)?)
 }
 
 fn engine_config(dir: &Path, config: &LogConfig) -> Result<Config> {

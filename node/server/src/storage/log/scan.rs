@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use kv_core::store::{Error, Result};
 
 use super::synced::{self, FilePosition, Queue, WatermarkFile, Watermarks};
-use super::verify::{FileStatus, verify_file};
+use super::verify::{FileStatus, verify_file, verify_with_entries_from};
 use crate::storage::{corrupt, io_error, read, read_if_exists, sync_dir};
 
 /// A repair to make before raft-engine opens the files.
@@ -66,15 +66,36 @@ pub fn read_verified(path: &Path, seq: u64, synced: FilePosition) -> Result<Vec<
 
 /// Verifies the files of both queues and returns the repairs that they need. Modifies nothing.
 pub fn inspect(dir: &Path, synced: &Watermarks) -> Result<Vec<Repair>> {
+    inspect_queues(dir, synced, &Watermarks::default())
+}
+
+/// Like [`inspect`], but accepts damage in the contents of synced entries. The rest of their batch
+/// has its own checksum, and tells which entries they are. Reading one of them fails.
+pub fn inspect_without_entries(dir: &Path, synced: &Watermarks) -> Result<Vec<Repair>> {
+    inspect_queues(dir, synced, synced)
+}
+
+fn inspect_queues(dir: &Path, synced: &Watermarks, entries_from: &Watermarks) -> Result<Vec<Repair>> {
     let mut repairs = Vec::new();
     for queue in [Queue::Append, Queue::Rewrite] {
         inspect_queue(
             &files(dir, queue).map_err(|error| io_error("listing", dir, &error))?,
             synced.of(queue),
+            entries_from.of(queue),
             &mut repairs,
         )?;
     }
     Ok(repairs)
+}
+
+/// Evicts the files from the page cache, so that the next reads test the disk.
+#[cfg(target_os = "linux")]
+pub fn evict(dir: &Path) -> io::Result<()> {
+    for (_, path) in [files(dir, Queue::Append)?, files(dir, Queue::Rewrite)?].concat() {
+        let file = fs::File::open(path)?;
+        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?;
+    }
+    Ok(())
 }
 
 /// Makes the repairs that [`inspect`] returned. They become durable with [`make_durable`].
@@ -167,6 +188,7 @@ pub fn parse_name(path: &Path) -> Option<(u64, Queue)> {
 fn inspect_queue(
     files: &[(u64, PathBuf)],
     synced: FilePosition,
+    entries_from: FilePosition,
     repairs: &mut Vec<Repair>,
 ) -> Result<()> {
     for pair in files.windows(2) {
@@ -190,7 +212,7 @@ fn inspect_queue(
                 ),
             ));
         }
-        match verify_file(&bytes, *seq) {
+        match verify_with_entries_from(&bytes, *seq, entries_from) {
             FileStatus::Valid => last = false,
             FileStatus::NoHeader if last && needed == 0 => {
                 repairs.push(Repair::Remove(path.clone()))

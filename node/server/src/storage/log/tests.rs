@@ -9,9 +9,11 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use kv_core::ids::ReplicaId;
+use kv_core::partition::command::ReplicaState;
+use kv_core::store::memory::MemoryStore;
 use kv_core::store::suite::log::{all, entry, write};
 use kv_core::store::suite::{Choices, LogHarness};
-use kv_core::store::{Error, LogStore, LogWrite};
+use kv_core::store::{Batch, ColumnFamily, Error, LogStore, LogWrite, Store};
 use raft::eraftpb::HardState;
 use raft_engine::env::{FileSystem, Handle, WriteExt};
 use tempfile::TempDir;
@@ -515,7 +517,7 @@ fn appends_during_reopening_survive_a_crash() {
 }
 
 #[test]
-fn rejects_appends_after_reopening_finds_corruption() {
+fn log_is_not_reopened_before_it_is_repaired() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     let ends = append_three(&path);
@@ -523,8 +525,85 @@ fn rejects_appends_after_reopening_finds_corruption() {
     flip(&last_file(&path), ends[0] - 1);
     create_and_remove(&log, 10..=59);
     assert!(matches!(log.purge(), Err(Error::Corrupt { .. })));
-    let appended = log.append(&[write_entry(4)], true);
-    assert!(matches!(appended, Err(Error::Failed(_))));
+    assert!(log.repair(&MemoryStore::default()).unwrap());
+    log.purge().unwrap();
+    log.append(&[write_entry(4)], true).unwrap();
+    drop(log);
+    assert_eq!(reopen(&path).unwrap(), 4);
+}
+
+/// Returns an engine in which replica 1 has applied its entries up to `index`.
+fn applied_up_to(index: u64) -> MemoryStore {
+    let state = ReplicaState {
+        replica: 1,
+        applied_index: index,
+        applied_term: 1,
+        ..ReplicaState::default()
+    };
+    let (store, mut batch) = (MemoryStore::default(), Batch::default());
+    batch.put(ColumnFamily::State, "r1", prost::Message::encode_to_vec(&state));
+    store.write(&batch).unwrap();
+    store
+}
+
+fn vote(term: u64) -> LogWrite {
+    let hard_state = Some(HardState {
+        term,
+        vote: 3,
+        commit: 2,
+        ..HardState::default()
+    });
+    LogWrite {
+        hard_state,
+        ..write(1)
+    }
+}
+
+#[test]
+fn checkpoint_survives_any_flip_but_only_until_the_next_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let closed = |name: &str| {
+        let path = dir.path().join(name).join("log");
+        append_three(&path);
+        let log = EngineLog::open(&path, &SMALL).unwrap();
+        log.append(&[vote(7)], true).unwrap();
+        let end = watermark(&log).offset;
+        log.close(&applied_up_to(2)).unwrap();
+        (path, end)
+    };
+    let (path, end) = closed("reopened");
+    assert_eq!(reopen(&path).unwrap(), 3);
+    flip(&last_file(&path), end - 1);
+    assert!(matches!(reopen(&path), Err(Error::Corrupt { .. })));
+    for at in (0..end).step_by(53) {
+        let (path, _) = closed(&at.to_string());
+        flip(&last_file(&path), at);
+        if at == 0 {
+            // A crash has interrupted the restore.
+            fs::rename(&path, path.with_extension("damaged")).unwrap();
+            assert!(EngineLog::exists(&path).unwrap());
+        }
+        let logs = EngineLog::open(&path, &SMALL).unwrap().recover().unwrap();
+        assert_eq!(Some(&logs[0].hard_state), vote(7).hard_state.as_ref());
+        assert_eq!(logs[0].base, (2, 1));
+        assert_eq!(logs[0].entries, write_entry(3).entries);
+        assert!(last_file(&path.with_extension("damaged")).exists());
+    }
+}
+
+#[test]
+fn damaged_entry_is_dropped_only_if_the_engine_has_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let ends = append_three(&path);
+    flip(&last_file(&path), ends[0] + 30);
+    let log = EngineLog::open(&path, &SMALL).unwrap();
+    log.append(&[vote(7)], true).unwrap();
+    let repaired = log.repair(&applied_up_to(1));
+    assert!(matches!(repaired, Err(Error::Corrupt { .. })));
+    assert!(log.repair(&applied_up_to(2)).unwrap() && log.damage().is_some());
+    assert!(!log.repair(&applied_up_to(2)).unwrap());
+    assert_eq!(log.recover().unwrap()[0].entries, write_entry(3).entries);
 }
 
 #[test]

@@ -281,7 +281,7 @@ impl RocksStore {
         last.delete_cf(jobs(&self.db), stage.to_be_bytes());
         self.write_batch(last)?;
         self.flush()?;
-        stage::remove(&folder)
+        super::remove_dir(&folder)
     }
 
     /// Adds a range delete for each non-empty range. A new replica's ranges are usually empty and

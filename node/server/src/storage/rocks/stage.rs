@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use rocksdb::{Options, SstFileWriter};
 
 use super::store_error;
-use crate::storage::{io_error, sync_dir};
+use crate::storage::{io_error, remove_dir, sync_dir};
 
 /// All stages of a node, by ID.
 #[derive(Debug)]
@@ -168,7 +168,7 @@ impl Staging {
             // being removed.
             let _ = thread.join();
         }
-        remove(&self.folder(id))
+        remove_dir(&self.folder(id))
     }
 
     fn take(&self, id: u64) -> Stage {
@@ -253,20 +253,10 @@ fn write_file(path: &Path, pairs: &[(Bytes, Bytes)], options: &Options) -> Resul
     writer.finish().map_err(failed)
 }
 
-/// Removes a stage's directory, if it exists.
-pub fn remove(folder: &Path) -> Result<()> {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(io_error("removing", folder, &error))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Creates hard links for RocksDB to consume, so that the original files remain for a retry.
 pub fn link(folder: &Path, names: impl Iterator<Item = String>) -> Result<Vec<PathBuf>> {
     let links = folder.join("link");
-    remove(&links)?;
+    remove_dir(&links)?;
     let failed =
         |error: std::io::Error| Error::Failed(format!("linking in {}: {error}", folder.display()));
     fs::create_dir_all(&links).map_err(failed)?;
