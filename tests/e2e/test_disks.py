@@ -1,5 +1,6 @@
 """Disk failures: full disks, corruption, restored copies and power cuts."""
 
+import random
 import shutil
 import signal
 import time
@@ -62,6 +63,37 @@ def test_full_disk_rejects_writes_serves_reads_and_recovers(tmp_path, root, log_
         assert node.stop() == 0
         client = Dev(tmp_path, data_dir=disk.mount_point / "data").client()
         assert client.scan(TableName=TABLE, ConsistentRead=True)["Count"] >= 21
+    finally:
+        stop_all(disk)
+
+
+@pytest.mark.part("recovery")
+@pytest.mark.parametrize("deleted", ["table", "items"])
+def test_deleting_data_frees_a_full_volume(tmp_path, root, deleted):
+    disk = Disk(tmp_path / "disk", tmp_path / "image", 660)
+    try:
+        node = Dev(tmp_path, data_dir=disk.mount_point / "data")
+        client, rng = node.client(), random.Random(0)
+
+        def write(table, key):
+            return error_of(lambda: client.put_item(TableName=table, Item={"id": {"S": key}, "v": {"B": rng.randbytes(300_000)}}))
+
+        def fill():
+            return next(n for n in range(3000) if write(TABLE, f"{time.monotonic_ns()}"))
+
+        for table in ("old", TABLE):
+            create_table(client, table)
+        for n in range(200):
+            eventually("the item is written", lambda: not write("old", f"k{n}"))  # noqa: B023
+        # Purges and compactions free some space at first.
+        eventually("the volume stays full", lambda: fill() == 0 and not time.sleep(5) and fill() == 0, 300)
+        assert "disk" in write(TABLE, "more")[1]
+        if deleted == "table":
+            client.delete_table(TableName="old")
+        else:
+            for n in range(200):
+                client.delete_item(TableName="old", Key={"id": {"S": f"k{n}"}})
+        eventually("writes are accepted again", lambda: not write(TABLE, "more"), 60, every=0.5)
     finally:
         stop_all(disk)
 

@@ -5,14 +5,16 @@
 //! cluster, or bootstrap a second one beside it.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use kv_core::store::{LogStore, Store};
 use uuid::{Uuid, Version};
 
-use super::failure::{Failure, retire};
+use super::failure::{Failure, retire, start_failure};
 use crate::exit::ExitStatus;
 use crate::machine::Memory;
+use crate::runtime::StartError;
 use crate::storage::identity::Incarnation;
 use crate::storage::space::file_system_space;
 use crate::storage::{DataDir, EngineLog, OpenError, RocksStore, SpaceMonitor, buffers};
@@ -78,7 +80,7 @@ fn new_single_node_cluster_id() -> Uuid {
 }
 
 /// The Raft log and the storage engine.
-type Stores = (Arc<dyn LogStore>, Arc<dyn Store>);
+type Stores = (Arc<dyn LogStore>, Arc<RocksStore>);
 
 /// The open storage of a node, whose incarnation has been incremented.
 pub(super) struct Disk {
@@ -98,12 +100,18 @@ impl Disk {
     ) -> Result<Disk, Failure> {
         let stores = Self::stores(&dir, buffer_scale, cores);
         let (log, store) = stores.map_err(|failure| retire(dir.path(), failure))?;
+        let space = Arc::new(space);
+        let (weak_store, weak_space) = (Arc::downgrade(&store), Arc::downgrade(&space));
+        std::thread::Builder::new()
+            .name("reclaim".into())
+            .spawn(move || reclaim(&weak_store, &weak_space))
+            .map_err(|error| start_failure(dir.path(), StartError::Thread(error)))?;
         Ok(Disk {
             incarnation: dir.next_incarnation()?.unwrap_or_default(),
             dir,
             store,
             log,
-            space: Arc::new(space),
+            space,
         })
     }
 
@@ -124,6 +132,17 @@ impl Disk {
             log.repair(&store)?;
         }
         Ok((Arc::new(log), Arc::new(store)))
+    }
+}
+
+/// Frees the space of deleted data whenever the node rejects writes, until the node has stopped.
+fn reclaim(store: &Weak<RocksStore>, space: &Weak<SpaceMonitor>) {
+    while let Some(mode) = space.upgrade().map(|space| space.mode()) {
+        let store = mode.rejects_writes().then(|| store.upgrade()).flatten();
+        // The node's own writes meet and report the same errors.
+        if !store.is_some_and(|store| store.reclaim().unwrap_or(false)) {
+            std::thread::sleep(Duration::from_secs(1));
+        }
     }
 }
 

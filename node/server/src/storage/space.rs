@@ -57,7 +57,7 @@ impl SpaceConfig {
 pub enum WriteMode {
     Normal,
     /// Allows only writes that free space or keep the cluster running: flushes, log truncation,
-    /// metadata, and deletion of whole partitions.
+    /// metadata, and deletions.
     RejectUserWrites,
     /// The ballast is released. The node also rejects Raft entries from partition leaders, but
     /// still applies the entries that it has.

@@ -17,6 +17,7 @@
 //! - `headroom`: the free space check before writes and flushes.
 //! - `backlog`: how far flushes and compactions are behind.
 //! - `pace`: compaction throttling.
+//! - `reclaim`: frees the space of deleted rows on a full disk.
 //! - `sample`: the choice of split keys.
 //!
 //! Invariants:
@@ -38,6 +39,7 @@ mod pace;
 mod progress;
 mod read;
 mod read_only;
+mod reclaim;
 mod row_cache;
 mod sample;
 mod stage;
@@ -66,6 +68,7 @@ use self::pace::Pace;
 use self::progress::ReadProgress;
 use self::read::{LiveReader, OwnedSnapshot};
 pub use self::read_only::ReadOnlyEngine;
+use self::reclaim::Deletions;
 use self::row_cache::RowCache;
 use self::stage::{Stage, Staging};
 use super::space::file_system_space;
@@ -156,6 +159,8 @@ pub struct RocksStore {
     backlog: BacklogMeter,
     pace: Pace,
     damage: Damage,
+    deletions: Deletions,
+    base_level_bytes: u64,
     /// Held during an install. A checkpoint taken between its steps would also need the staged
     /// files.
     installing: Mutex<()>,
@@ -224,6 +229,8 @@ impl RocksStore {
             backlog: BacklogMeter::new(config.write_buffer_bytes),
             pace,
             damage,
+            deletions: Deletions::default(),
+            base_level_bytes: config.base_level_bytes(),
             installing: Mutex::default(),
             ingesting: RwLock::default(),
         };
@@ -383,7 +390,9 @@ impl Store for RocksStore {
 
     fn write(&self, batch: &Batch) -> Result<()> {
         let _guard = self.row_cache.begin_write(batch);
-        self.write_batch(self.translate(batch)?)
+        self.write_batch(self.translate(batch)?)?;
+        self.deletions.note(batch);
+        Ok(())
     }
 
     fn write_at_once(&self, batch: &Batch) -> Result<bool> {
@@ -394,7 +403,10 @@ impl Store for RocksStore {
         match self.write_with(self.translate(batch)?, &options::write_at_once()) {
             // RocksDB returns `Incomplete` for any operation that would have to wait.
             Err(Error::NotCached) => Ok(false),
-            written => written.map(|()| true),
+            written => {
+                self.deletions.note(batch);
+                written.map(|()| true)
+            }
         }
     }
 

@@ -46,6 +46,10 @@ const MEMTABLES_MAX: i32 = 5;
 /// The base level holds this many times the budget of the memtables, and at least the minimum.
 const BASE_LEVEL_FACTOR: u64 = 4;
 const BASE_LEVEL_BYTES_MIN: u64 = 128 << 20;
+/// The size of the files that a compaction writes.
+pub(super) const FILE_BYTES: u64 = 32 << 20;
+/// The size of the largest compaction below level 0. This is RocksDB's default.
+pub(super) const COMPACTION_BYTES_MAX: u64 = 25 * FILE_BYTES;
 /// The most threads that share one compaction of level 0.
 const SUBCOMPACTIONS_MAX: i32 = 4;
 /// SST files get a quarter of the process's open file limit. The rest is for connections and the
@@ -94,6 +98,10 @@ impl RocksConfig {
 
     pub(super) fn row_cache_bytes(&self) -> usize {
         (self.cache_bytes / ROW_CACHE_DIVISOR).min(ROW_CACHE_BYTES_MAX)
+    }
+
+    pub(super) fn base_level_bytes(&self) -> u64 {
+        (BASE_LEVEL_FACTOR * self.write_buffer_bytes as u64).max(BASE_LEVEL_BYTES_MIN)
     }
 
     /// Returns the size of one memtable of one column family. Nearly all data goes to the column
@@ -183,9 +191,9 @@ fn family(config: &RocksConfig, cache: &Cache, options: &mut Options) {
     options.set_soft_pending_compaction_bytes_limit(0);
     options.set_hard_pending_compaction_bytes_limit(0);
     options.set_level_compaction_dynamic_level_bytes(true);
-    options.set_target_file_size_base(32 << 20);
-    let base_bytes = BASE_LEVEL_FACTOR * config.write_buffer_bytes as u64;
-    options.set_max_bytes_for_level_base(base_bytes.max(BASE_LEVEL_BYTES_MIN));
+    options.set_target_file_size_base(FILE_BYTES);
+    options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
+    options.set_max_bytes_for_level_base(config.base_level_bytes());
     // Use LZ4 on all levels. With blocks this small, Zstd took nearly two thirds of the compaction
     // time, at the expense of requests.
     options.set_compression_type(DBCompressionType::Lz4);
