@@ -1,11 +1,18 @@
 """Lost, damaged and unreadable files in a data directory. test_corruption.py has the bad blocks."""
 
+import contextlib
+import os
+import re
 import shutil
 
 import pytest
 
 from harness.backups import in_order, put_all, scan
-from harness.client import create_table
+from harness.binaries import system
+from harness.client import ApiError, RawClient, create_table
+from harness.faults import Faults
+from harness.process import Process
+from harness.wait import eventually
 from test_backups import try_command
 from test_corruption import cluster_with_bad_blocks, items, stop_cleanly, wait_until_replaced
 from test_disks import flip_bit
@@ -55,3 +62,105 @@ def test_two_nodes_survive_a_flipped_bit_in_an_applied_log_record(cluster, part,
     assert "exit status" not in rides.operator.output().replace("exit status: 0", "")
     assert scan(rides.client(names[-1]), TABLE) == in_order(written + later)
     assert len(list(rides.dir.glob("retired/*/rides-[12]/data/log.damaged"))) == 2, "the files are kept"
+
+
+# Every kind of file
+
+#: The kinds of file in a data directory, with the numbers in their names replaced.
+KINDS = {
+    *("LOCK", "identity", "ballast"),
+    *(f"engine/{name}" for name in ("CURRENT", "FLUSHED", "IDENTITY", "LOCK", "LOG", "LOG.old.N", "MANIFEST-N", "N.log", "N.sst", "OPTIONS-N")),
+    *(f"log/{name}" for name in ("LOCK", "N.raftlog", "N.rewrite", "spare.N", "synced")),
+    *(f"log/checkpoint/{name}" for name in ("LOCK", "N.raftlog", "N.rewrite", "synced")),
+}
+#: The node must notice each fault in these.
+VITAL = {"identity", "engine/CURRENT", "engine/MANIFEST-N", "engine/N.sst", "log/N.raftlog"}
+FAULTS = ("flip", "cut", "delete", "unreadable")
+
+
+def largest_of_each_kind(data):
+    files = sorted((path for path in data.rglob("*") if path.is_file()), key=lambda path: path.stat().st_size)
+    return {re.sub(r"\d+", "N", str(path.relative_to(data))): path for path in files}
+
+
+def inflict(faults, name, path, fault):
+    """Damages the middle of a file's contents. Some files end in zeros that are never used."""
+    with open(path, "rb") as file:
+        middle = len(file.read(1 << 24).rstrip(b"\0")) // 2
+    if fault == "delete":
+        path.unlink()
+    elif fault == "cut":
+        os.truncate(path, middle)
+    elif fault == "unreadable":
+        faults.break_sector(name, path, middle)
+    else:
+        flip_bit(path, middle)
+
+
+@pytest.mark.parametrize("stop", ["clean", "crash"])
+@pytest.mark.parametrize("fault", FAULTS)
+def test_damage_to_any_file_is_harmless_or_gets_the_node_replaced(cluster, tmp_path, log_result, fault, stop):
+    """Each case starts from a copy of the same cluster of one node, so no peer can hide a loss.
+
+    The operator replaces a node that exits with status 65 or is damaged, as the other tests show.
+    """
+    name = "rides-1"
+    rides, written = cluster_with_bad_blocks(cluster, [], "  replicationFactor: 1\n", nodes=1)
+    data, original, faults = rides.node_dir(name) / "data", tmp_path / "original", Faults(rides)
+    rides.start()
+    if stop == "clean":
+        stop_cleanly(rides)
+    rides.kill_all()
+    data.rename(original)
+    files = largest_of_each_kind(original)
+    assert VITAL <= set(files) <= KINDS, files
+
+    def outcome(kind):
+        shutil.rmtree(data, ignore_errors=True)
+        system("cp", "-a", "--sparse=always", original, data)
+        inflict(faults, name, largest_of_each_kind(data)[kind], fault)
+        tables = {path.name for path in data.glob("engine/*.sst")}
+        node = Process((rides.node_binary, "run", "--config", rides.node_dir(name) / "node.json"), tmp_path / f"{kind.replace('/', '-')}.out")
+        client = RawClient(rides.url(name))
+
+        def has_settled():
+            with contextlib.suppress(ApiError, OSError):
+                return node.child.poll() is not None or client.call("DescribeTable", TableName=TABLE)
+
+        try:
+            eventually(f"the node serves or exits with a damaged {kind}", has_settled, every=0.05)
+            if node.child.poll() is not None:
+                assert node.child.returncode == 65, node.output()
+                assert tables <= {path.name for path in data.glob("engine/*.sst")}, "the node has deleted its data"
+                return "retired"
+            status, out, err = try_command(rides, "verify") if kind in VITAL else (0, "", "")
+            assert node.child.poll() is None, node.output()
+            if status != 0:
+                assert "is damaged" in err, (kind, out, err)
+            if kind != "engine/N.sst":
+                assert scan(rides.client(retries=10), TABLE) == written, kind
+            return "damaged" if status else "harmless"
+        finally:
+            client.close()
+            node.close()
+            faults.heal()
+
+    # How the node has stopped matters only for its log, and an empty file can only be deleted.
+    kinds = {kind for kind, path in files.items() if (stop == "crash" or kind.startswith("log/")) and (fault == "delete" or path.stat().st_size)}
+    outcomes = {kind: outcome(kind) for kind in sorted(kinds)}
+    log_result(f"{fault} after a {stop} stop: { {kind: it for kind, it in outcomes.items() if it != 'harmless'} }")
+    assert all(outcomes[kind] != "harmless" for kind in VITAL & kinds), outcomes
+    assert stop == "crash" or "retired" not in outcomes.values(), outcomes
+
+
+@pytest.mark.parametrize("lost", ["engine/CURRENT", "log"])
+def test_a_node_that_has_lost_a_store_is_replaced_and_its_files_are_kept(cluster, tmp_path, lost):
+    rides, written = cluster_with_bad_blocks(cluster, [])
+    data = rides.node_dir("rides-2") / "data"
+    tables = {path.name for path in data.glob("engine/*.sst")}
+    shutil.move(data / lost, tmp_path / "aside")
+    rides.start(wait=False)
+    rides.operator.wait_for_line("has lost its files", 60)
+    names = wait_until_replaced(rides, ["rides-2"])
+    assert scan(rides.client(names[-1]), TABLE) == written
+    assert {path.name for path in rides.dir.glob("retired/*/rides-2/data/engine/*.sst")} == tables

@@ -8,6 +8,7 @@ import socket
 import statistics
 import sys
 import uuid
+import zlib
 from pathlib import Path
 
 from harness.binaries import binary, clean_environment, log_messages, run
@@ -119,6 +120,7 @@ def test_directory_of_newer_version(tmp_path, dev):
     identity = tmp_path / "data" / "identity"
     content = bytearray(identity.read_bytes())
     content[8] = 200
+    content[52:] = zlib.crc32(content[:52]).to_bytes(4, "little")
     identity.write_bytes(content)
     status, message = run_until_exit("dev", "--listen", "127.0.0.1:0", "--data-dir", tmp_path / "data")
     assert status == 76 and "raised to version 200" in message and "newer build" in message, (status, message)

@@ -63,12 +63,12 @@ impl Identity {
 
     pub fn decode(bytes: &[u8]) -> Result<Identity, Malformed> {
         let body = bytes.strip_prefix(MAGIC).ok_or(Malformed::Damaged)?;
-        // Check the format first, because a newer format may have a different length.
+        // A newer format may have a different length. If it has not, it has this checksum.
         let format = body
             .first_chunk()
             .map(|b| u32::from_le_bytes(*b))
             .ok_or(Malformed::Damaged)?;
-        if format > FORMAT {
+        if format > FORMAT && bytes.len() != BYTES {
             return Err(Malformed::Newer(format));
         }
         let bytes: &[u8; BYTES] = bytes.try_into().map_err(|_| Malformed::Damaged)?;
@@ -79,6 +79,9 @@ impl Identity {
         };
         if format == 0 || crc32fast::hash(&bytes[..52]).to_le_bytes() != bytes[52..] {
             return Err(Malformed::Damaged);
+        }
+        if format > FORMAT {
+            return Err(Malformed::Newer(format));
         }
         let mut cluster = [0; 16];
         cluster.copy_from_slice(&bytes[12..28]);
@@ -132,11 +135,7 @@ mod tests {
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes;
             bad[bit / 8] ^= 1 << (bit % 8);
-            let found = Identity::decode(&bad);
-            assert!(
-                matches!(found, Err(Malformed::Damaged | Malformed::Newer(_))),
-                "bit {bit}"
-            );
+            assert_eq!(Identity::decode(&bad), Err(Malformed::Damaged), "bit {bit}");
         }
         let mut newer = bytes.to_vec();
         newer[8] = FORMAT as u8 + 1;

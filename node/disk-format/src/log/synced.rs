@@ -3,7 +3,8 @@
 //!
 //! ```text
 //!   magic "RKSYNC01": 8 │ generation: u64 │ append: seq u64, offset u64 │
-//!   rewrite: seq u64, offset u64 │ CRC-32 of the preceding bytes: u32
+//!   rewrite: seq u64, offset u64 │ CRC-32 of the preceding bytes: u32 │
+//!   first append file: u64 │ first rewrite file: u64 │ CRC-32 of these two: u32
 //! ```
 //!
 //! Integers are little endian. The valid slot with the higher generation is current.
@@ -13,6 +14,9 @@
 //! That watermark is therefore exact after a process crash, and a lower bound after a power
 //! failure. For the rarely written rewrite queue, the file is synced and the watermark is always
 //! exact.
+//!
+//! The first file of a queue is synced before a purge deletes the one before it. Otherwise the loss
+//! of the oldest file would look like a purge.
 //!
 //! An invalid record below the watermark is corruption, whatever follows it. One case is
 //! undetectable: after a power failure, if the file system had not yet written this file back, a
@@ -28,7 +32,8 @@ use parking_lot::Mutex;
 
 const MAGIC: &[u8; 8] = b"RKSYNC01";
 const SLOT_BYTES: usize = 512;
-const USED_BYTES: usize = 52;
+const POSITIONS_BYTES: usize = 52;
+const USED_BYTES: usize = 72;
 
 /// A file sequence number and a byte offset in that file. Positions sort in write order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,6 +73,8 @@ pub enum Queue {
 pub struct Watermarks {
     pub append: FilePosition,
     pub rewrite: FilePosition,
+    /// For each queue, the sequence number of the oldest file that was not purged, or 0 if unknown.
+    first_files: [u64; 2],
 }
 
 impl Watermarks {
@@ -78,6 +85,10 @@ impl Watermarks {
         }
     }
 
+    pub fn first_file(&self, queue: Queue) -> Option<u64> {
+        Some(self.first_files[queue as usize]).filter(|seq| *seq > 0)
+    }
+
     fn encode(&self, generation: u64) -> [u8; USED_BYTES] {
         let mut out = [0; USED_BYTES];
         out[..8].copy_from_slice(MAGIC);
@@ -85,19 +96,30 @@ impl Watermarks {
         out[16..32].copy_from_slice(&self.append.to_bytes());
         out[32..48].copy_from_slice(&self.rewrite.to_bytes());
         let crc = crc32fast::hash(&out[..48]);
-        out[48..].copy_from_slice(&crc.to_le_bytes());
+        out[48..52].copy_from_slice(&crc.to_le_bytes());
+        out[52..68].copy_from_slice(self.first_files.map(u64::to_le_bytes).as_flattened());
+        let crc = crc32fast::hash(&out[52..68]);
+        out[68..].copy_from_slice(&crc.to_le_bytes());
         out
     }
 
     fn decode(slot: &[u8]) -> Option<(u64, Watermarks)> {
-        let slot: &[u8; USED_BYTES] = slot.first_chunk()?;
+        let (slot, rest) = slot.split_first_chunk::<POSITIONS_BYTES>()?;
         if !slot.starts_with(MAGIC) || crc32fast::hash(&slot[..48]).to_le_bytes() != slot[48..] {
             return None;
         }
         let generation = FilePosition::from_bytes(&slot[..16])?.offset;
         let append = FilePosition::from_bytes(&slot[16..32])?;
         let rewrite = FilePosition::from_bytes(&slot[32..48])?;
-        Some((generation, Watermarks { append, rewrite }))
+        let is_valid = |it: &&[u8; 20]| crc32fast::hash(&it[..16]).to_le_bytes() == it[16..];
+        let first = rest.first_chunk().filter(is_valid);
+        let first = first.and_then(|it| FilePosition::from_bytes(&it[..16]));
+        let watermarks = Watermarks {
+            append,
+            rewrite,
+            first_files: first.map_or([0; 2], |it| [it.seq, it.offset]),
+        };
+        Some((generation, watermarks))
     }
 }
 
@@ -155,21 +177,29 @@ impl WatermarkFile {
 
     /// Records that `queue` has been synced up to `end`.
     pub fn advance(&self, queue: Queue, end: FilePosition) -> io::Result<()> {
-        let mut state = self.state.lock();
-        let (generation, synced) = &mut *state;
-        match queue {
+        self.update(|synced| match queue {
             Queue::Append => synced.append = end,
             Queue::Rewrite => synced.rewrite = end,
-        }
-        *generation += 1;
-        let slot = *generation % 2 * SLOT_BYTES as u64;
-        self.file.write_all_at(&synced.encode(*generation), slot)?;
-        // Release the lock so that appends do not wait for the sync.
-        drop(state);
+        })?;
         if queue == Queue::Rewrite {
-            self.file.sync_data()?;
+            self.sync()?;
         }
         Ok(())
+    }
+
+    /// Records that the files of `queue` before `seq` may be missing.
+    pub fn set_first_file(&self, queue: Queue, seq: u64) -> io::Result<()> {
+        self.update(|synced| synced.first_files[queue as usize] = seq)
+    }
+
+    /// Writes the next slot. It does not sync, because appends wait for the lock.
+    fn update(&self, change: impl FnOnce(&mut Watermarks)) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let (generation, synced) = &mut *state;
+        change(synced);
+        *generation += 1;
+        let slot = *generation % 2 * SLOT_BYTES as u64;
+        self.file.write_all_at(&synced.encode(*generation), slot)
     }
 
     /// Makes the current watermarks durable.
@@ -201,9 +231,10 @@ mod tests {
         let synced = Watermarks {
             append: at(1, 2),
             rewrite: at(3, 4),
+            first_files: [0; 2],
         };
         assert_eq!(Watermarks::decode(&slot), Some((9, synced)));
-        assert_eq!(synced.encode(9).as_slice(), slot);
+        assert_eq!(synced.encode(9)[..POSITIONS_BYTES], slot);
     }
 
     #[test]

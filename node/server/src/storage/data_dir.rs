@@ -27,7 +27,7 @@ use uuid::Uuid;
 use kv_core::version;
 
 use super::identity::{FORMAT, Identity, Incarnation, Malformed};
-use super::{EngineLog, RocksStore, sync_dir};
+use super::{EngineLog, RocksStore, is_eio, sync_dir};
 
 /// The name of the marker file that permanently bars the node from its cluster.
 const RETIRED: &str = "retired";
@@ -107,7 +107,13 @@ impl DataDir {
         let path = path.into();
         create_dir_synced(&path).map_err(OpenError::io(&path))?;
         let lock = lock(&path)?;
-        let identity = read_identity(&path)?;
+        let identity = match read_identity(&path).or_else(|_| read_identity(&path)) {
+            // A volume that takes no write either may come back with all its data.
+            Err(OpenError::Io { source, .. }) if is_eio(&source) && is_writable(&lock) => {
+                return Err(OpenError::DamagedIdentity(path));
+            }
+            identity => identity?,
+        };
         if let (Some(found), Some((cluster, node))) = (identity, expect) {
             if found.cluster != cluster {
                 return Err(OpenError::OtherCluster {
@@ -124,10 +130,9 @@ impl DataDir {
                 });
             }
         }
-        match fs::read_to_string(path.join(RETIRED)) {
-            Ok(why) => return Err(OpenError::Retired { dir: path, why }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(OpenError::io(&path)(error)),
+        if (path.join(RETIRED).try_exists()).map_err(OpenError::io(&path))? {
+            let why = DataDir::inspect(&path).1.unwrap_or_default();
+            return Err(OpenError::Retired { dir: path, why });
         }
         let dir = DataDir {
             path,
@@ -338,6 +343,10 @@ fn lock(path: &Path) -> Result<File, OpenError> {
     }
 }
 
+fn is_writable(mut file: &File) -> bool {
+    file.write_all(b"\n").is_ok() && file.sync_data().is_ok()
+}
+
 fn read_identity(path: &Path) -> Result<Option<Identity>, OpenError> {
     let file_path = path.join("identity");
     let bytes = match fs::read(&file_path) {
@@ -471,6 +480,7 @@ mod tests {
         let file_path = dir.path().join("identity");
         let mut bytes = fs::read(&file_path).unwrap();
         bytes[8] = 9;
+        bytes.push(0);
         fs::write(&file_path, &bytes).unwrap();
         assert!(matches!(
             DataDir::open(dir.path(), None),

@@ -102,7 +102,11 @@ impl FileSystem for LogFiles {
 
     /// Files are deleted in sequence order, so the files that remain after a crash have no gap.
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        if let Err(error) = self.spares.recycle(path.as_ref()) {
+        let recorded = parse_name(path.as_ref()).map_or(Ok(()), |(seq, queue)| {
+            self.synced.set_first_file(queue, seq + 1)?;
+            self.synced.sync()
+        });
+        if let Err(error) = recorded.and_then(|()| self.spares.recycle(path.as_ref())) {
             tracing::error!(%error, "cannot remove a purged log file; aborting, because further purges would leave a gap");
             crate::telemetry::flush_log();
             std::process::abort();

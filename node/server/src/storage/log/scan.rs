@@ -12,7 +12,7 @@
 //!
 //! These are also corruption:
 //! - an invalid batch in an earlier file, because each file is synced before the next is created;
-//! - a gap between files;
+//! - a gap between files, or before the first one;
 //! - a missing file or file end below the watermark.
 //!
 //! A valid batch after an invalid one does not by itself prove corruption. Two appends that share a
@@ -78,8 +78,14 @@ pub fn inspect_without_entries(dir: &Path, synced: &Watermarks) -> Result<Vec<Re
 fn inspect_queues(dir: &Path, synced: &Watermarks, entries_from: &Watermarks) -> Result<Vec<Repair>> {
     let mut repairs = Vec::new();
     for queue in [Queue::Append, Queue::Rewrite] {
+        let files = files(dir, queue).map_err(|error| io_error("listing", dir, &error))?;
+        if let Some((seq, path)) = files.first()
+            && synced.first_file(queue).is_some_and(|first| first < *seq)
+        {
+            return Err(corrupt(path, "the file before it is missing".into()));
+        }
         inspect_queue(
-            &files(dir, queue).map_err(|error| io_error("listing", dir, &error))?,
+            &files,
             synced.of(queue),
             entries_from.of(queue),
             &mut repairs,
@@ -123,7 +129,10 @@ pub fn apply(repairs: &[Repair]) -> Result<()> {
 pub fn make_durable(dir: &Path, watermark_file: &WatermarkFile) -> io::Result<()> {
     sync_dir(dir)?;
     for queue in [Queue::Append, Queue::Rewrite] {
-        if let Some((seq, path)) = files(dir, queue)?.pop() {
+        let mut files = files(dir, queue)?;
+        // raft-engine begins a new queue with file 1.
+        watermark_file.set_first_file(queue, files.first().map_or(1, |(seq, _)| *seq))?;
+        if let Some((seq, path)) = files.pop() {
             let file = fs::OpenOptions::new().read(true).write(true).open(path)?;
             let synced = watermark_file.get().of(queue);
             rewrite_in_place(&file, if synced.seq == seq { synced.offset } else { 0 })?;

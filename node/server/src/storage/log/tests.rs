@@ -241,7 +241,7 @@ fn lost_files_are_corruption() {
     drop(log);
     let all = files(&path, Queue::Append).unwrap();
     assert!(all.len() > 3);
-    for lost in [1, all.len() - 1] {
+    for lost in [0, 1, all.len() - 1] {
         let copy = dir.path().join(format!("copy{lost}"));
         copy_dir(&path, &copy);
         fs::remove_file(copy.join(all[lost].1.file_name().unwrap())).unwrap();

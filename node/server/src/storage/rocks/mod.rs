@@ -14,6 +14,7 @@
 //! - `row_cache`: the cache for frequently read items.
 //! - `stage` and `job`: staged data, and the durable record of an install.
 //! - `damage`: keeps an engine with a bad block writable.
+//! - `manifest`: finds a manifest that was cut short.
 //! - `headroom`: the free space check before writes and flushes.
 //! - `backlog`: how far flushes and compactions are behind.
 //! - `pace`: compaction throttling.
@@ -34,6 +35,7 @@
 mod backlog;
 mod damage;
 mod headroom;
+mod manifest;
 mod options;
 mod pace;
 mod progress;
@@ -196,6 +198,7 @@ impl RocksStore {
         let pace = Pace::default();
         options.set_compaction_filter_factory(pace.clone());
         let mut damage = Damage::load(&dir)?;
+        manifest::verify(&dir)?;
         let mut open = |is_strict: bool, is_damaged: bool| {
             options.set_disable_auto_compactions(is_damaged);
             options.set_paranoid_checks(is_strict);
@@ -211,6 +214,7 @@ impl RocksStore {
             }
             opened => opened?,
         };
+        manifest::record(&dir);
         let staging = Staging::new(staging.into(), config.staged_file_bytes);
         let headroom = Headroom::new(dir.clone(), config.family_buffer_bytes());
         let db = Arc::new(db);
@@ -421,7 +425,9 @@ impl Store for RocksStore {
         let all = [&a, &b, &c, &d, &jobs(&self.db)];
         self.db
             .flush_cfs_opt(&all, &options::flush())
-            .map_err(|error| self.write_error("flush", error))
+            .map_err(|error| self.write_error("flush", error))?;
+        manifest::record(&self.dir);
+        Ok(())
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>> {

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use rocksdb::{Options, SstFileWriter};
 
 use super::store_error;
-use crate::storage::{io_error, remove_dir, sync_dir};
+use crate::storage::{corrupt, io_error, remove_dir, sync_dir};
 
 /// All stages of a node, by ID.
 #[derive(Debug)]
@@ -263,8 +263,13 @@ pub fn link(folder: &Path, names: impl Iterator<Item = String>) -> Result<Vec<Pa
     names
         .map(|name| {
             let link = links.join(&name);
-            fs::hard_link(folder.join(&name), &link).map_err(failed)?;
-            Ok(link)
+            let file = folder.join(&name);
+            match fs::hard_link(&file, &link) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                    Err(corrupt(&file, "it is missing".into()))
+                }
+                linked => linked.map(|()| link).map_err(failed),
+            }
         })
         .collect()
 }
