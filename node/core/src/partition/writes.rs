@@ -139,12 +139,14 @@ impl Partition {
         }
     }
 
-    /// Returns whether a write frees disk space. A TTL delete does, unless the item is first copied
-    /// to the change log. So does the purge of a tombstone.
+    /// Returns whether a write may use the reserve, because it frees disk space. A copy in the
+    /// change log delays that, so a TTL delete of such an item waits.
     fn frees_space(&self, forward: &Forward) -> bool {
-        let is_purge =
-            matches!(write_action(forward), Some(Action::Replicate(r)) if r.record.is_none());
-        is_purge || expires(forward) && !self.state.is_logged()
+        match write_action(forward) {
+            _ if expires(forward) => !self.state.is_logged(),
+            Some(Action::Replicate(replicate)) => replicate.record.is_none(),
+            action => matches!(action, Some(Action::Delete(_))),
+        }
     }
 
     /// Reads the current record for a write that holds its row's latch.

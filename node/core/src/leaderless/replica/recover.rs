@@ -16,7 +16,9 @@ use crate::context::outbox::Outbox;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::leaderless::leaf_of;
 use crate::replica::recover::Error;
-use crate::store::{Batch, ColumnFamily, JOURNAL_BIT, KeyRange, Op, Reader, RecoveredLog, root_of_log};
+use crate::store::{
+    Batch, ColumnFamily, JOURNAL_BIT, KeyRange, Op, Reader, RecoveredLog, root_of_log,
+};
 use crate::stored::{self, Undecodable};
 
 /// The rows that one journal has in [`ColumnFamily::State`].
@@ -66,7 +68,9 @@ fn inconsistent(outbox: &mut Outbox, root: u64) {
 }
 
 /// Returns the index and the term of the last entry that the engine has from each journal.
-pub(crate) fn applied_entries(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, (u64, u64)>, Error> {
+pub(crate) fn applied_entries(
+    store: &dyn Reader,
+) -> Result<BTreeMap<ReplicaId, (u64, u64)>, Error> {
     let mut applied = BTreeMap::new();
     for (root, rows) in read_state(store, |_| true)? {
         let state = journal_state(root, &rows)?;
@@ -76,7 +80,10 @@ pub(crate) fn applied_entries(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, 
 }
 
 /// Reads the state of the wanted journals, by root partition.
-fn read_state(store: &dyn Reader, is_wanted: impl Fn(u64) -> bool) -> Result<BTreeMap<u64, StateRows>, Error> {
+fn read_state(
+    store: &dyn Reader,
+    is_wanted: impl Fn(u64) -> bool,
+) -> Result<BTreeMap<u64, StateRows>, Error> {
     let range = KeyRange {
         column_family: ColumnFamily::State,
         start: Bytes::from_static(&[STATE_PREFIX]),

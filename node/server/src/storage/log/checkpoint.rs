@@ -71,9 +71,9 @@ fn needed(
     let hard_state = hard_state.map_err(engine_error)?;
     let (index, term) = applied.unwrap_or_default();
     // After a snapshot, the engine is ahead of a log that may have other entries at its index.
-    let continues = hard_state.as_ref().is_none_or(|state| {
-        term <= state.term && (index == last || index <= state.commit)
-    });
+    let continues = hard_state
+        .as_ref()
+        .is_none_or(|state| term <= state.term && (index == last || index <= state.commit));
     let base = match index.min(last) {
         at if at <= base.0 => base,
         at if at == index && continues => (index, term),

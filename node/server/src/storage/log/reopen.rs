@@ -77,8 +77,7 @@ impl EngineLog {
     }
 
     pub(super) fn current(&self) -> Result<MappedRwLockReadGuard<'_, OpenLog>> {
-        RwLockReadGuard::try_map(self.current.read(), Option::as_ref)
-            .map_err(|_| closed())
+        RwLockReadGuard::try_map(self.current.read(), Option::as_ref).map_err(|_| closed())
     }
 
     /// Closes and opens the files as a restart of the node does. Appends wait meanwhile.

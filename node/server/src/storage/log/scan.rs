@@ -75,7 +75,11 @@ pub fn inspect_without_entries(dir: &Path, synced: &Watermarks) -> Result<Vec<Re
     inspect_queues(dir, synced, synced)
 }
 
-fn inspect_queues(dir: &Path, synced: &Watermarks, entries_from: &Watermarks) -> Result<Vec<Repair>> {
+fn inspect_queues(
+    dir: &Path,
+    synced: &Watermarks,
+    entries_from: &Watermarks,
+) -> Result<Vec<Repair>> {
     let mut repairs = Vec::new();
     for queue in [Queue::Append, Queue::Rewrite] {
         let files = files(dir, queue).map_err(|error| io_error("listing", dir, &error))?;

@@ -541,7 +541,11 @@ fn applied_up_to(index: u64) -> MemoryStore {
         ..ReplicaState::default()
     };
     let (store, mut batch) = (MemoryStore::default(), Batch::default());
-    batch.put(ColumnFamily::State, "r1", prost::Message::encode_to_vec(&state));
+    batch.put(
+        ColumnFamily::State,
+        "r1",
+        prost::Message::encode_to_vec(&state),
+    );
     store.write(&batch).unwrap();
     store
 }

@@ -56,7 +56,7 @@ pub fn record(dir: &Path) {
         let out = options.create(true).truncate(false).write(true);
         (out.open(dir.join(FILE))?).write_all_at(&manifest::record(&current, &bytes), 0)
     };
-    if let Err::<(), io::Error>(error) = write() {
+    if let Err(error) = write() {
         tracing::debug!(%error, "cannot record the length of the engine's manifest");
     }
 }

@@ -130,9 +130,18 @@ impl RocksStore {
 }
 
 /// Returns the key of `[start, end)` at which files of more than `bytes_max` have ended, if any.
-fn last_key_of_part(files: Vec<LiveFile>, start: &[u8], end: &[u8], bytes_max: u64) -> Option<Vec<u8>> {
-    let ends = files.into_iter().filter_map(|file| Some((file.end_key?, file.size as u64)));
-    let mut ends: Vec<_> = ends.filter(|(key, _)| (start..end).contains(&&key[..])).collect();
+fn last_key_of_part(
+    files: Vec<LiveFile>,
+    start: &[u8],
+    end: &[u8],
+    bytes_max: u64,
+) -> Option<Vec<u8>> {
+    let ends = files
+        .into_iter()
+        .filter_map(|file| Some((file.end_key?, file.size as u64)));
+    let mut ends: Vec<_> = ends
+        .filter(|(key, _)| (start..end).contains(&&key[..]))
+        .collect();
     ends.sort();
     let mut bytes = 0;
     ends.into_iter().find_map(|(key, size)| {
