@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import signal
 import time
 
@@ -103,7 +104,9 @@ def test_two_nodes_with_unreadable_sectors_keep_running_and_are_replaced(cluster
     assert status == 65 and "Input/output error" in err, (out, err)
     assert scan(rides.client("rides-3", retries=10), TABLE) == written
     names = wait_until_replaced(rides, damaged)
-    assert "exit status" not in rides.operator.output().replace("exit status: 0", "")
+    # A node restarts once if a compaction finds its sector first.
+    exits = re.findall(r"(\S+) terminated: exit status: [1-9].*", rides.operator.output())
+    assert len(exits) == len(set(exits)) == rides.operator.output().count("a compaction has stopped the engine"), exits
     assert scan(rides.client(names[-1]), TABLE) == written
     assert len(list(rides.dir.glob("retired/*/rides-[12]/data/engine/DAMAGED"))) == 2, "the volumes are kept"
 

@@ -7,11 +7,11 @@ import shutil
 
 import pytest
 
+import test_leaderless
 from harness.backups import in_order, put_all, scan
 from harness.binaries import system
 from harness.client import ApiError, RawClient, create_table
 from harness.faults import Faults
-from harness.process import Process
 from harness.wait import eventually
 from test_backups import try_command
 from test_corruption import cluster_with_bad_blocks, items, stop_cleanly, wait_until_replaced
@@ -102,7 +102,7 @@ def inflict(faults, name, path, fault):
 def test_damage_to_any_file_is_harmless_or_gets_the_node_replaced(cluster, tmp_path, log_result, fault, stop):
     """Each case starts from a copy of the same cluster of one node, so no peer can hide a loss.
 
-    The operator replaces a node that exits with status 65 or is damaged, as the other tests show.
+    With peers, the operator replaces a retired or damaged node, as the other tests show.
     """
     name = "rides-1"
     rides, written = cluster_with_bad_blocks(cluster, [], "  replicationFactor: 1\n", nodes=1)
@@ -115,26 +115,30 @@ def test_damage_to_any_file_is_harmless_or_gets_the_node_replaced(cluster, tmp_p
     files = largest_of_each_kind(original)
     assert VITAL <= set(files) <= KINDS, files
 
+    def exits():
+        return re.findall(r"terminated: (?:exit status: )?(\w+)", rides.operator.output())
+
     def outcome(kind):
         shutil.rmtree(data, ignore_errors=True)
         system("cp", "-a", "--sparse=always", original, data)
         inflict(faults, name, largest_of_each_kind(data)[kind], fault)
         tables = {path.name for path in data.glob("engine/*.sst")}
-        node = Process((rides.node_binary, "run", "--config", rides.node_dir(name) / "node.json"), tmp_path / f"{kind.replace('/', '-')}.out")
+        rides.start(wait=False)
         client = RawClient(rides.url(name))
 
         def has_settled():
             with contextlib.suppress(ApiError, OSError):
-                return node.child.poll() is not None or client.call("DescribeTable", TableName=TABLE)
+                return exits() or client.call("DescribeTable", TableName=TABLE)
 
         try:
             eventually(f"the node serves or exits with a damaged {kind}", has_settled, every=0.05)
-            if node.child.poll() is not None:
-                assert node.child.returncode == 65, node.output()
+            if exits():
+                assert set(exits()) == {"65"}, (kind, rides.operator.output())
                 assert tables <= {path.name for path in data.glob("engine/*.sst")}, "the node has deleted its data"
                 return "retired"
             status, out, err = try_command(rides, "verify") if kind in VITAL else (0, "", "")
-            assert node.child.poll() is None, node.output()
+            # A compaction that meets a bad block costs one restart.
+            assert exits() in ([], ["74"] * (kind == "engine/N.sst")), (kind, rides.operator.output())
             if status != 0:
                 assert "is damaged" in err, (kind, out, err)
             if kind != "engine/N.sst":
@@ -142,7 +146,7 @@ def test_damage_to_any_file_is_harmless_or_gets_the_node_replaced(cluster, tmp_p
             return "damaged" if status else "harmless"
         finally:
             client.close()
-            node.close()
+            rides.kill_all()
             faults.heal()
 
     # How the node has stopped matters only for its log, and an empty file can only be deleted.
@@ -164,3 +168,18 @@ def test_a_node_that_has_lost_a_store_is_replaced_and_its_files_are_kept(cluster
     names = wait_until_replaced(rides, ["rides-2"])
     assert scan(rides.client(names[-1]), TABLE) == written
     assert {path.name for path in rides.dir.glob("retired/*/rides-2/data/engine/*.sst")} == tables
+
+
+def test_the_checkpoint_continues_the_journals_of_a_leaderless_table(cluster):
+    rides, written = cluster(), items(100)
+    rides.start()
+    test_leaderless.create(rides.client())
+    put_all(rides.client(), test_leaderless.TABLE, written[:50])
+    stop_cleanly(rides)
+    for name in rides.names:
+        flip_bit(min((rides.node_dir(name) / "data" / "log").glob("*.raftlog")), 75)
+    rides.start()
+    rides.kill_operator()
+    put_all(rides.client(retries=10), test_leaderless.TABLE, written[50:])
+    assert scan(rides.client(retries=10), test_leaderless.TABLE) == in_order(written)
+    assert all(map(rides.is_running, rides.names))

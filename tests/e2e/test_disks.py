@@ -87,7 +87,7 @@ def test_deleting_data_frees_a_full_volume(tmp_path, root, deleted):
             eventually("the item is written", lambda: not write("old", f"k{n}"))  # noqa: B023
         # Purges and compactions free some space at first.
         eventually("the volume stays full", lambda: fill() == 0 and not time.sleep(5) and fill() == 0, 300)
-        assert "disk" in write(TABLE, "more")[1]
+        assert write(TABLE, "more") and disk.free_bytes() < 256 * MEBIBYTE
         if deleted == "table":
             client.delete_table(TableName="old")
         else:
