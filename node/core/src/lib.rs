@@ -31,6 +31,7 @@
 //! | [`consensus`] | Raft groups, their logs and their leases. |
 //! | [`wire`] | Messages between nodes and their encoding. |
 //! | [`meta`] | The records of the cluster metadata, and the commands that change them. |
+//! | [`stored`] | The error for stored data that cannot be decoded. |
 //! | [`lease_read`] | Checks the lease of a strong read that bypasses the reactor. |
 //! | [`heat`] | Load measurement per partition. |
 //! | [`api`], [`tables`] | Re-exports of `kv-api`: requests, responses and table descriptions. |

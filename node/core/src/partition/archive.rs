@@ -1,7 +1,8 @@
 //! A partition's part in backups: its resolved timestamp, and the checkpoints of its archives.
 //!
 //! The partition only retains its change log for an archive. A worker outside the reactor reads the
-//! log, uploads it, and then advances the checkpoint with an [`ArchiveRequest`](crate::api::ArchiveRequest).
+//! log, uploads it, and then advances the checkpoint with an
+//! [`ArchiveRequest`](crate::api::ArchiveRequest).
 //!
 //! Invariant: every change whose version is at or below an archive's
 //! [`resolved`](super::consumers::Consumer::resolved) timestamp precedes its checkpoint.

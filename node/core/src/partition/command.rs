@@ -7,10 +7,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use kv_api::change_log::{Cause, ChangeRecord};
 use prost::Message;
 
+use super::consumers::ConsumerKind;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::Member;
 use crate::meta::scrub::ScrubState;
 use crate::store::{ColumnFamily, KeyRange};
+use crate::stored::{self, Undecodable};
 use crate::wire::RequestId;
 
 /// The command format that this version writes.
@@ -332,6 +334,17 @@ pub struct ReplicaState {
 }
 
 impl ReplicaState {
+    /// Decodes a replica's state. The result shares no memory with `value`.
+    pub(crate) fn decode_stored(value: &[u8]) -> Result<ReplicaState, Undecodable> {
+        const WHAT: &str = "a replica's state";
+        let state: ReplicaState = stored::message(WHAT, value)?;
+        // The getter would read an unknown kind as an index.
+        for consumer in &state.consumers {
+            ConsumerKind::try_from(consumer.kind).map_err(|why| Undecodable::new(WHAT, why))?;
+        }
+        Ok(state)
+    }
+
     pub fn group(&self) -> GroupId {
         GroupId(self.group)
     }

@@ -418,7 +418,7 @@ mod tests {
             siblings: false,
             expiry_s: None,
             vector: &[],
-            payload: b"",
+            payload: &item::encode(&Default::default()),
         }
         .encode_into(&mut out);
         out.into()

@@ -35,6 +35,8 @@ mod step;
 mod tick;
 mod views;
 
+use std::collections::BTreeMap;
+
 pub use crate::admission::snapshot_bandwidth::SnapshotBandwidth;
 pub use crate::context::config::{Config, LeaderlessTuning, RegionTuning, SharedFlushes, Tuning};
 pub use crate::context::counts::Counts;
@@ -46,17 +48,19 @@ pub use crate::meta_replica::{
     BlockedSplits, IndexBuild, IndexPhases, SchedulerStatus, ScrubProgress,
 };
 pub use crate::replica::flush::{FLUSH_ENGINE_BYTES, LOGS_MAX};
-pub use crate::replica::recover::{Error as RecoverError, applied_entries};
+pub use crate::replica::recover::Error as RecoverError;
 
 use crate::changefeed::ChangefeedWorker;
 use crate::context::Context;
 use crate::gateway::ReplayFilter;
+use crate::ids::ReplicaId;
 use crate::leaderless::Leaderless;
 use crate::meta_client::MetadataClient;
 use crate::regions::Replicator;
 use crate::replica::flush::FlushPolicy;
 use crate::replica::follower_leases::FollowerLeases;
 use crate::replica::lifecycle::Lifecycle;
+use crate::replica::recover::read_states;
 use crate::replica::snapshot::Snapshots;
 use crate::replica::snapshot::catch_up::delete_catch_up_logs;
 use crate::reporting::Reporter;
@@ -142,4 +146,17 @@ impl Reactor {
         reactor.cx.elect_sole_voters();
         Ok(reactor)
     }
+}
+
+/// Returns the index and the term of the last entry that the engine has applied from each log.
+///
+/// # Errors
+/// Fails if the engine cannot be read, or holds state that this version cannot decode.
+pub fn applied_entries(
+    store: &dyn Reader,
+) -> Result<BTreeMap<ReplicaId, (u64, u64)>, RecoverError> {
+    let mut applied = crate::leaderless::applied_entries(store)?;
+    let states = read_states(store)?.into_iter();
+    applied.extend(states.map(|(id, state)| (id, (state.applied_index, state.applied_term))));
+    Ok(applied)
 }

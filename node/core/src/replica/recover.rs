@@ -234,7 +234,7 @@ pub(crate) fn read_states(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, Repl
     store.scan(
         &range,
         false,
-        &mut |_, value| match stored::replica_state(value) {
+        &mut |_, value| match ReplicaState::decode_stored(value) {
             Ok(state) => {
                 states.insert(ReplicaId(state.replica), state);
                 true
@@ -246,17 +246,6 @@ pub(crate) fn read_states(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, Repl
         },
     )?;
     bad.map_or(Ok(states), |error| Err(error.into()))
-}
-
-/// Returns the index and the term of the last entry that the engine has applied from each log.
-///
-/// # Errors
-/// Fails if the engine cannot be read, or holds state that this version cannot decode.
-pub fn applied_entries(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, (u64, u64)>, Error> {
-    let mut applied = crate::leaderless::applied_entries(store)?;
-    let states = read_states(store)?.into_iter();
-    applied.extend(states.map(|(id, state)| (id, (state.applied_index, state.applied_term))));
-    Ok(applied)
 }
 
 /// Decodes the metadata row by row, so that it is never in memory twice.

@@ -61,7 +61,8 @@ pub fn frame(bytes: &[u8]) {
                 .heartbeats
                 .iter()
                 .for_each(|heartbeat| frame.push(heartbeat));
-            assert_eq!(frame.finish(version), bytes);
+            // The target in the header has no meaning for heartbeats.
+            assert_eq!(frame.finish(version)[10..], bytes[10..]);
         }
         Err(_) => {}
     }

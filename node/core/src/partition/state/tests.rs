@@ -140,7 +140,9 @@ fn a_misplaced_command_is_an_error() {
     for data in [
         without_id.encode_entry(),
         encoded(CommandKind::Meta(Default::default())),
-        batch_of(encoded(CommandKind::Finish(Finish::default()))),
+        encoded(CommandKind::Batch(CommandBatch {
+            entries: vec![encoded(CommandKind::Finish(Finish::default()))],
+        })),
     ] {
         assert!(
             matches!(error_of(data.clone()), Error::Misplaced),

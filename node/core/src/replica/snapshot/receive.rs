@@ -75,7 +75,7 @@ impl IncomingSnapshot {
             return Ok(None);
         };
         let state = chunk.state.ok_or_else(|| malformed("it has no state"))?;
-        self.state = Some(stored::replica_state(&state)?);
+        self.state = Some(ReplicaState::decode_stored(&state)?);
         let message = crate::wire::codec::message(&message);
         message.map(Some).map_err(malformed)
     }
