@@ -51,7 +51,7 @@ def snapshot_volumes(rides, names=None):
     folder = rides.root / "snapshot"
     snapshot(rides, rides.dir / "nodes", folder)
 
-    def restore():
+    def restore(names=names):
         for name in names or rides.names:
             assert not rides.is_running(name)
             shutil.rmtree(rides.node_dir(name) / "data")

@@ -10,6 +10,7 @@
 //! | [`reactor`] | The event loop, one per core. It decides which component runs when. |
 //! | `reporting` | Reports of load, size and health to the metadata leader. |
 //! | [`rollback`] | Detects that the node has started from an old copy of its disk. |
+//! | `view_log` | Keeps the view on the disk, for a restart without a metadata quorum. |
 //! | [`leaderless`] | Quorum reads and writes, hints and anti-entropy, for leaderless tables. |
 //! | `replica` | The lifecycle of replicas: splits, snapshots, membership and log truncation. |
 //! | `changefeed` | The consumers of the change log (indexes and streams), and TTL. |
@@ -72,6 +73,7 @@ pub mod stored;
 pub mod time;
 pub mod transactions;
 pub mod version;
+mod view_log;
 pub mod wire;
 
 pub use kv_api as api;

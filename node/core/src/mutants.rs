@@ -41,6 +41,10 @@ mutants! {
     ScrubTrustsSilence,
     /// Votes and registers without asking any peer whether the disk is an old copy.
     SkipsStartCheck,
+    /// Sends its marks only to the metadata voters.
+    MarksOnlyAtVoters,
+    /// Acts on a new epoch of a leaderless partition before its view is on the disk.
+    PublishesUnstoredEpoch,
     /// Replicates with a region that has started from older disks.
     TrustsRolledBackRegion,
     /// Labels a snapshot with the index at the end of the transfer instead of its data's index.

@@ -1,21 +1,22 @@
 //! Detects that a node has started from an old copy of its disk.
 //!
 //! ```text
-//!   log writes ─► the node syncs a new mark ─► node report ─► each metadata voter stores the mark
+//!   log writes ─► the node syncs a new mark ─► every other node stores the mark
 //!
-//!   start ─► StartCheck ─► voter ─► the latest mark that it knows ─┬─ later: the node retires
-//!                                                                  └─ otherwise: confirmed
+//!   start ─► StartCheck ─► every node ─► the latest mark that it knows ─┬─ later: the node retires
+//!                                                                       └─ otherwise: confirmed
 //! ```
 //!
-//! A *mark* is a counter in the node's log. It advances only while the node is registered and its
-//! log changes. An idle node therefore writes nothing, and restarts cannot make an old copy look
-//! current. The marks are not part of the metadata, because they must be checked before the
-//! metadata group has a leader.
+//! A *mark* is a counter in the node's log. It advances only while the log changes, so an idle node
+//! writes nothing. The marks are not part of the metadata, because they must be checked while the
+//! metadata group has no leader.
 //!
 //! Invariants:
 //! - A node reports a mark only after it is durable, so an intact disk is never rejected.
 //! - Until a node is registered, it takes part in Raft only with peers that have confirmed its
 //!   disk, and asks only those peers to register it.
+//! - Until then, its partitions also wait for [`OBJECTION_US`] after a peer's confirmation, so that
+//!   any other reachable node can reject the disk first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -28,6 +29,7 @@ use crate::context::io::{Fatal, Lane, Output};
 use crate::ids::NodeId;
 use crate::meta::wire::DiskMark;
 use crate::meta_client::MetadataClient;
+use crate::mutants::{Mutant, active};
 use crate::store::{LogWrite, MARKS_LOG, RecoveredLog};
 use crate::stored::{self, Undecodable};
 use crate::wire::{PeerMessage, StartCheck, StartCheckResponse, Target};
@@ -35,6 +37,10 @@ use crate::wire::{PeerMessage, StartCheck, StartCheckResponse, Target};
 /// Ticks between two marks. A mark is reported one interval after it was written, so that copies of
 /// all volumes that were made at nearly the same moment do not reject each other.
 const MARK_TICKS: u64 = 20;
+/// Ticks after which a mark is sent again, for the nodes that have missed it.
+const RESEND_TICKS: u64 = 10 * MARK_TICKS;
+/// How long an unregistered node waits for a rejection before it serves partitions, in µs.
+const OBJECTION_US: u64 = 3_000_000;
 /// Ticks between two writes of the other nodes' marks.
 const STORE_TICKS: u64 = 10;
 /// The term of all entries in the log of marks.
@@ -94,6 +100,9 @@ pub(crate) struct RollbackCheck {
     index: u64,
     /// The unconfirmed peers whose frames were dropped since the last tick.
     ignored: BTreeSet<NodeId>,
+    /// When each node confirmed the disk, in monotonic µs. This node counts as confirming it at its
+    /// start, but only if it has a stored view to serve from.
+    confirmed_at_us: BTreeMap<NodeId, u64>,
 }
 
 impl RollbackCheck {
@@ -111,7 +120,7 @@ impl RollbackCheck {
 
     /// Returns whether Raft messages and snapshots from `peer` may be processed.
     pub fn admits(&mut self, cx: &Context, peer: NodeId) -> bool {
-        // The other reactors host only partitions, which wait for the registration anyway.
+        // The other reactors host only partitions, which have a stricter check of their own.
         let is_admitted = cx.config.reactor != 0 || cx.is_confirmed_by(peer);
         if !is_admitted {
             self.ignored.insert(peer);
@@ -119,10 +128,25 @@ impl RollbackCheck {
         is_admitted
     }
 
+    /// Lets the partitions run even if the node cannot register. Call it at the start.
+    pub fn allow_unregistered_service(&mut self, cx: &Context) {
+        self.confirmed_at_us.insert(cx.config.node, cx.now.mono_us);
+    }
+
+    /// Returns the nodes with which the partitions may run without a registration.
+    pub fn admitted_nodes(&self, cx: &Context) -> BTreeSet<NodeId> {
+        let is_allowed = self.confirmed_at_us.contains_key(&cx.config.node);
+        let confirmed = self.confirmed_at_us.iter();
+        let admitted =
+            confirmed.filter(|(_, at)| is_allowed && cx.now.mono_us >= *at + OBJECTION_US);
+        admitted.map(|(node, _)| *node).collect()
+    }
+
     pub fn tick(&mut self, cx: &mut Context, meta_client: &MetadataClient) {
         if !cx.registration.is_complete {
             self.ask_peers(cx, meta_client);
-        } else if cx.ticks.is_multiple_of(MARK_TICKS) {
+        }
+        if cx.serves_partitions() && cx.ticks.is_multiple_of(MARK_TICKS) {
             self.advance(cx);
         }
         if self.is_changed && cx.ticks.is_multiple_of(STORE_TICKS) {
@@ -132,9 +156,7 @@ impl RollbackCheck {
 
     fn ask_peers(&mut self, cx: &mut Context, meta_client: &MetadataClient) {
         let mut peers = meta_client.leader_candidates(&cx.view);
-        if !cx.view.state.is_loaded() {
-            peers.extend(&cx.config.seeds);
-        }
+        peers.extend(started_peers(cx).chain(cx.config.seeds.iter().copied()));
         peers.append(&mut self.ignored);
         peers.retain(|peer| !cx.is_confirmed_by(*peer));
         for peer in peers {
@@ -149,14 +171,20 @@ impl RollbackCheck {
         if !cx.log.is_appended(self.own_append) {
             return;
         }
-        self.reported = Some(self.own).filter(|mark| mark.count > 0);
+        let before = std::mem::replace(&mut self.reported, Some(self.own).filter(is_written));
+        let is_due = before != self.reported || cx.ticks.is_multiple_of(RESEND_TICKS);
+        if let Some(mark) = self.reported.filter(|_| is_due) {
+            send_mark(cx, mark);
+        }
         if cx.config.has_synced_writes.swap(false, Ordering::Relaxed) {
-            self.own = DiskMark {
-                node: cx.config.node.0,
-                incarnation: cx.config.incarnation,
-                nonce: cx.config.nonce,
-                count: self.own.count + 1,
-            };
+            let own = &mut self.own;
+            (own.node, own.nonce) = (cx.config.node.0, cx.config.nonce);
+            if cx.registration.is_complete {
+                own.incarnation = cx.config.incarnation;
+                (own.count, own.unregistered_count) = (own.count + 1, 0);
+            } else {
+                own.unregistered_count += 1;
+            }
             self.own_append = cx.log.next_number();
             self.store(cx);
         }
@@ -165,7 +193,7 @@ impl RollbackCheck {
     fn store(&mut self, cx: &mut Context) {
         self.is_changed = false;
         self.others.retain(|id, _| !cx.view.is_removed(NodeId(*id)));
-        let own = Some(self.own).filter(|mark| mark.count > 0);
+        let own = Some(self.own).filter(is_written);
         let marks = own.into_iter().chain(self.others.values().copied());
         let stored = StoredMarks {
             marks: marks.collect(),
@@ -173,7 +201,7 @@ impl RollbackCheck {
         };
         let truncate = (self.index > 0).then_some((self.index, TERM));
         self.index += 1;
-        cx.log.push_marks(LogWrite {
+        cx.log.push_node_state(LogWrite {
             replica: MARKS_LOG,
             entries: vec![Entry {
                 index: self.index,
@@ -194,8 +222,8 @@ impl RollbackCheck {
         self.reported.into_iter().chain(others).collect()
     }
 
-    /// Records the marks in a report from another node.
-    pub fn on_report(&mut self, cx: &Context, marks: &[DiskMark]) {
+    /// Records the marks that another node has sent.
+    pub fn on_marks(&mut self, cx: &Context, marks: &[DiskMark]) {
         for mark in marks {
             let node = NodeId(mark.node);
             let is_member = cx.view.node(node).is_some() && !cx.view.is_removed(node);
@@ -216,7 +244,7 @@ impl RollbackCheck {
         cx.send(from, Target::Reactor(0), Lane::Small, response);
     }
 
-    pub fn on_response(&self, cx: &mut Context, from: NodeId, response: StartCheckResponse) {
+    pub fn on_response(&mut self, cx: &mut Context, from: NodeId, response: StartCheckResponse) {
         // The response is for an earlier start, or for a copy of this node that runs elsewhere.
         if response.nonce != cx.config.nonce {
             return;
@@ -224,17 +252,42 @@ impl RollbackCheck {
         (cx.config.health.clock).observe(from, response.clock, None, cx.now.mono_us);
         let known = response.known.filter(|it| it.nonce != cx.config.nonce);
         match known.filter(|known| known.is_after(&self.at_start)) {
-            None => drop(cx.registration.confirmed_by.insert(from)),
+            None => {
+                cx.registration.confirmed_by.insert(from);
+                self.confirmed_at_us.entry(from).or_insert(cx.now.mono_us);
+            }
             Some(known) => cx.outbox.push(Output::Fatal(Fatal::DiskRolledBack(format!(
-                "node {from} has seen mark {} of node {}, from its start {}, but the disk has only \
-                 mark {}, from start {}",
-                known.count,
+                "node {from} has seen mark {} of node {}, but the disk has only mark {}",
+                describe(&known),
                 known.node,
-                known.incarnation,
-                self.at_start.count,
-                self.at_start.incarnation
+                describe(&self.at_start),
             )))),
         }
+    }
+}
+
+fn is_written(mark: &DiskMark) -> bool {
+    mark.is_after(&DiskMark::default())
+}
+
+fn describe(mark: &DiskMark) -> String {
+    let (count, unregistered) = (mark.count, mark.unregistered_count);
+    format!("{count}.{unregistered} (start {})", mark.incarnation)
+}
+
+fn started_peers(cx: &Context) -> impl Iterator<Item = NodeId> {
+    let started = cx.view.state.nodes.values().filter(|it| it.incarnation > 0);
+    let ids = started.map(|it| NodeId(it.id));
+    ids.filter(|id| *id != cx.config.node && !cx.view.is_removed(*id))
+}
+
+fn send_mark(cx: &mut Context, mark: DiskMark) {
+    // A peer that may still reject the disk must keep the mark by which it can.
+    let peers = started_peers(cx).filter(|peer| cx.is_confirmed_by(*peer));
+    let peers = peers.filter(|_| !active(Mutant::MarksOnlyAtVoters));
+    for peer in peers.collect::<Vec<_>>() {
+        let message = PeerMessage::DiskMark(mark);
+        cx.send(peer, Target::Reactor(0), Lane::Small, message);
     }
 }
 
@@ -314,6 +367,44 @@ mod tests {
             assert!(!restored.is_confirmed(late));
         }
         assert!(!Node::start(MemoryLog::default(), 1, 13).is_confirmed(late));
+    }
+
+    #[test]
+    fn service_without_a_registration_does_not_hide_a_rollback() {
+        let unregistered = |log: MemoryLog, incarnation| {
+            let mut node = Node::start(log, incarnation, 20 + incarnation);
+            let mut view = crate::meta::View::default();
+            view.admitted_nodes = BTreeSet::from([node.cx.config.node]).into();
+            node.cx.view = view.into();
+            assert_eq!(node.run(9, true), 9);
+            node
+        };
+        let mut node = Node::start(MemoryLog::default(), 1, 11);
+        node.cx.registration.is_complete = true;
+        node.run(3, true);
+        let copy = node.log.copy();
+        node.run(2, true);
+        let restored = unregistered(copy, 7);
+        assert!(!Node::start(restored.log, 8, 1).is_confirmed(node.check.reported));
+
+        let restarted = unregistered(node.log.copy(), 2);
+        assert!(!Node::start(node.log, 3, 1).is_confirmed(restarted.check.reported));
+        assert!(Node::start(restarted.log, 3, 1).is_confirmed(restarted.check.reported));
+    }
+
+    #[test]
+    fn partitions_wait_for_objections_after_each_confirmation() {
+        let mut node = Node::start(MemoryLog::default(), 1, 11);
+        let admitted = |node: &mut Node, waits| {
+            node.cx.now.mono_us = waits * OBJECTION_US;
+            node.check.admitted_nodes(&node.cx).len()
+        };
+        assert_eq!(admitted(&mut node, 1), 0);
+        assert!(node.is_confirmed(None));
+        assert_eq!(admitted(&mut node, 9), 0, "it has no view");
+        node.cx.now = Now::default();
+        node.check.allow_unregistered_service(&node.cx);
+        assert_eq!([0, 1, 2].map(|waits| admitted(&mut node, waits)), [0, 1, 2]);
     }
 
     #[test]

@@ -328,6 +328,8 @@ pub enum PeerMessage {
     StartCheck(StartCheck),
     #[prost(message, tag = "17")]
     StartCheckResponse(StartCheckResponse),
+    #[prost(message, tag = "14")]
+    DiskMark(crate::meta::wire::DiskMark),
     #[prost(message, tag = "15")]
     RegionReport(crate::meta::regions::RegionReport),
     #[prost(message, tag = "26")]
@@ -346,7 +348,7 @@ pub enum PeerMessage {
 struct Body {
     #[prost(
         oneof = "PeerMessage",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17, 18, 26, 27, 28, 29"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 26, 27, 28, 29"
     )]
     kind: Option<PeerMessage>,
 }
@@ -531,6 +533,7 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
         (_, Some(11)) => "read-lease-request",
         (_, Some(12)) => "read-lease",
         (_, Some(13)) => "backpressure",
+        (_, Some(14)) => "disk-mark",
         (_, Some(15)) => "region-report",
         (_, Some(16)) => "start-check",
         (_, Some(17)) => "start-check-response",

@@ -89,7 +89,7 @@ impl World {
         }
     }
 
-    fn start_copy(&mut self, id: u64, disk: Disk) -> bool {
+    pub(super) fn start_copy(&mut self, id: u64, disk: Disk) -> bool {
         let clock = self.node(id).clock.clone();
         let mut node = Node::new(id, clock, &self.plan);
         node.disk = disk;

@@ -28,7 +28,7 @@ macro_rules! counts {
 counts! {
     events, writes_acknowledged, conditions_failed, outcomes_unknown, unavailable, strong_reads, local_reads, eventual_reads,
     elections, snapshots_sent, snapshots_installed, catch_up_pages_sent, truncations, not_applied, duplicate_ids, expired_leases, read_indexes, follower_leases, votes_held, heartbeats,
-    flushes, stale_routes, crashes, crashes_between_outputs, restarts, suspensions, torn_tails, disks_lost, rollbacks_detected, copies_beside_original, bit_flips_detected, corrupt_blocks_detected,
+    flushes, stale_routes, crashes, crashes_between_outputs, restarts, unregistered_starts, suspensions, torn_tails, disks_lost, rollbacks_detected, copies_beside_original, bit_flips_detected, corrupt_blocks_detected,
     disks_full, waits_for_space, frames_lost, frames_duplicated, transfers, late_transfers, graceful_stops, leaders_isolated, lease_voters_restarted,
     tables_created, tables_deleted, seen_emptied, index_entries, tombstones_purged, expired_items, drains, drains_undone, member_changes,
     replicas_removed, load_leader_transfers, placement_token_changes, replays, transactions_committed, transactions_aborted, transactions_cancelled, transactions_in_conflict,

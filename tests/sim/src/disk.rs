@@ -6,8 +6,10 @@
 //! which may be torn. Writes that a full disk rejects are retried until there is space.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::meta::View;
 use kv_core::store::backlog::EngineBacklog;
 use kv_core::store::memory::{Fault, MemoryLog, MemoryStore};
 use kv_core::store::{ColumnFamily, KeyRange, LogStore as _, LogWrite, Reader as _, Result};
@@ -101,6 +103,8 @@ pub struct Disk {
     /// The cluster version that the disk is marked with. It is synced before any data of that
     /// version is written.
     pub version: u32,
+    /// The last view that a process has published on this disk.
+    pub published: Arc<View>,
     pub speed: Speed,
     pub compactions: Compactions,
     /// The start and the end of the slow reads in progress, in simulated µs.
@@ -123,6 +127,7 @@ impl Default for Disk {
             incarnation: 0,
             nonce: 0,
             version: kv_core::version::FIRST,
+            published: Arc::default(),
             speed: Speed::NORMAL,
             compactions: Compactions::default(),
             slow_reads: Vec::new(),

@@ -44,6 +44,7 @@ mod meta_leader;
 pub mod network;
 pub mod node;
 mod operator;
+mod outage;
 mod overload;
 pub mod random;
 mod regions;
@@ -127,6 +128,8 @@ pub enum Scenario {
     Leaderless,
     /// Gossip suspects random nodes, so that first attempts go to the wrong replica.
     LyingGossip,
+    /// Nodes restart while the metadata has no quorum.
+    Outage,
     /// Compactions stop while clients keep writing.
     Overload,
     /// Three clusters with their own faults share a global table.
@@ -152,6 +155,7 @@ impl Scenario {
             Scenario::Lasting => lasting::run(options),
             Scenario::Leaderless => leaderless::run(options),
             Scenario::LyingGossip => World::new(options).with_lying_gossip().run(),
+            Scenario::Outage => outage::run(options),
             Scenario::Overload => overload::run(options),
             Scenario::Regions => regions::run(options),
             Scenario::ScaleOut => World::scaling_out(options).run(),

@@ -115,6 +115,9 @@ pub struct Node {
     pub crash_after: Option<u64>,
     /// Whether the node is transferring its leaders in order to shut down.
     pub is_stopping: bool,
+    /// Until when the network drops the node's requests to register, in simulated µs. To the node,
+    /// the metadata then has no quorum.
+    pub unregistered_until_us: u64,
     /// Whether a bit of the log was flipped. If so, the next start must fail.
     pub flipped: bool,
     pub flush_log_bytes: usize,
@@ -149,6 +152,7 @@ impl Node {
             engine: EngineThread::default(),
             crash_after: None,
             is_stopping: false,
+            unregistered_until_us: 0,
             flipped: false,
             flush_log_bytes: plan.flush_log_bytes,
             dedup_entries_max: plan.dedup_entries_max,

@@ -132,10 +132,12 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::LearnerTakesHints
         | Mutant::MovesWithoutJointQuorum
         | Mutant::CopiesBeforeEpoch
+        | Mutant::PublishesUnstoredEpoch
         | Mutant::FiltersBeforeMerge => Scenario::Leaderless,
         Mutant::ScrubTrustsLeader
         | Mutant::ScrubTrustsSilence
         | Mutant::WriteMovesAcrossSnapshot => Scenario::Corruption,
+        Mutant::MarksOnlyAtVoters => Scenario::Outage,
         _ => Scenario::Main,
     }
 }

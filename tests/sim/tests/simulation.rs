@@ -3,7 +3,7 @@
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
 //! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `BACKUP_SEEDS`, `CONTENTION_SEEDS`,
 //! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS`, `CAPACITY_SEEDS`, `LEADERLESS_SEEDS`, `LASTING_SEEDS`,
-//! `CORRUPTION_SEEDS`, `OVERLOAD_SEEDS`, `SEARCH_SEEDS` and
+//! `CORRUPTION_SEEDS`, `OUTAGE_SEEDS`, `OVERLOAD_SEEDS`, `SEARCH_SEEDS` and
 //! `REPLAY_SEEDS`. `FIRST_SEED` sets the first seed of the main scenario. The test runner selects
 //! these tests by the prefix `simulation_`.
 
@@ -202,6 +202,11 @@ fn simulation_uses_nodes_on_probation_when_another_stalls() {
     for seed in [37, 64, 352, 488] {
         run_seeds(Scenario::Lasting, seed, 1);
     }
+}
+
+#[test]
+fn simulation_serves_after_restarts_without_a_metadata_quorum() {
+    run_seeds(Scenario::Outage, 0, setting("OUTAGE_SEEDS", 2));
 }
 
 #[test]

@@ -29,9 +29,9 @@ pub struct LogBatch {
     /// The groups that must be told when this batch is durable.
     groups: BTreeSet<GroupId>,
     sync: bool,
-    /// Whether the batch holds the marks of the rollback check, which are always synced.
-    has_marks: bool,
-    /// The number of the last append that needed a sync for anything but marks.
+    /// Whether the batch holds marks or a view, which are always synced.
+    has_node_state: bool,
+    /// The number of the last append that needed a sync for anything but marks and views.
     last_with_data: u64,
     /// The number of the last append that has completed.
     appended: u64,
@@ -62,12 +62,12 @@ impl LogBatch {
     }
 
     /// Adds a synced write that does not count for [`Self::has_pending_data`].
-    pub fn push_marks(&mut self, write: LogWrite) {
+    pub fn push_node_state(&mut self, write: LogWrite) {
         self.push(write);
-        self.has_marks = true;
+        self.has_node_state = true;
     }
 
-    /// Whether an append that needs a sync for anything but marks has not completed yet.
+    /// Whether an append that needs a sync for anything but marks and views is in flight.
     pub fn has_pending_data(&self) -> bool {
         self.last_with_data > self.appended
     }
@@ -115,7 +115,7 @@ impl LogBatch {
         Some(Output::Append {
             number: self.last,
             writes: std::mem::take(&mut self.writes),
-            sync: std::mem::take(&mut self.sync) | std::mem::take(&mut self.has_marks),
+            sync: std::mem::take(&mut self.sync) | std::mem::take(&mut self.has_node_state),
         })
     }
 

@@ -46,8 +46,8 @@ use self::tick_sets::TickSets;
 use crate::gateway::Gateway;
 use crate::health::Assessment;
 use crate::ids::{GroupId, NodeId};
-use crate::meta::View;
 use crate::meta::records::{TRANSACTIONS_ACCOUNT, TRANSACTIONS_TABLE, TableState};
+use crate::meta::{MetaState, View};
 use crate::mutants::{Mutant, active};
 use crate::time::Now;
 use crate::wire::reactor_of;
@@ -92,13 +92,6 @@ pub struct Registration {
     pub is_complete: bool,
     /// The peers that know no later state of this node's disk than it had at the start.
     pub confirmed_by: BTreeSet<NodeId>,
-}
-
-impl Registration {
-    /// Whether a group may run. Partitions stay inactive until the start is registered.
-    pub fn is_active(&self, group: GroupId) -> bool {
-        group == GroupId::META || self.is_complete
-    }
 }
 
 /// The groups that the reactor must visit, by occasion.
@@ -152,6 +145,27 @@ impl Context {
             || peer == self.config.node
             || self.registration.confirmed_by.contains(&peer)
             || active(Mutant::SkipsStartCheck)
+    }
+
+    /// Whether `state` has registered this start of the node.
+    pub fn is_registered_in(&self, state: &MetaState) -> bool {
+        let (config, own) = (&self.config, state.nodes.get(&self.config.node.0));
+        own.is_some_and(|it| (it.incarnation, it.nonce) == (config.incarnation, config.nonce))
+    }
+
+    /// Whether the local replicas of partitions run. See [`crate::rollback`].
+    pub fn serves_partitions(&self) -> bool {
+        self.serves_partitions_with(self.config.node)
+    }
+
+    /// Whether the local replicas of partitions accept messages from `peer`.
+    pub fn serves_partitions_with(&self, peer: NodeId) -> bool {
+        self.registration.is_complete || self.view.admitted_nodes.contains(&peer)
+    }
+
+    /// Whether the local replica of a group accepts messages from `peer`.
+    pub fn accepts(&self, group: GroupId, peer: NodeId) -> bool {
+        group == GroupId::META || self.serves_partitions_with(peer)
     }
 
     /// A prefix that makes transfer and stage ids unique across reactors and restarts.

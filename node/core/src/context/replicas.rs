@@ -338,11 +338,12 @@ impl Context {
         }
     }
 
-    /// Spares sole voters the election timeout. Those of partitions wait for the registration,
+    /// Spares sole voters the election timeout. Those of partitions wait for the rollback check,
     /// because on an old copy of the disk they may only appear to be alone.
     pub fn elect_sole_voters(&mut self) {
+        let is_serving = self.serves_partitions();
         for (id, replica) in self.replicas.iter_mut() {
-            let is_active = *id == GroupId::META || self.registration.is_complete;
+            let is_active = *id == GroupId::META || is_serving;
             if is_active && replica.group.voters() == [replica.group.replica.0] {
                 replica.group.campaign(self.now);
             }

@@ -16,6 +16,7 @@ pub enum Kind {
     NodeFailed,
     NodeDraining,
     NodeRemoved,
+    NodeUnregistered,
     NodeUnhealthy,
     NodeRecovered,
     LinkBroken,
@@ -93,7 +94,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 44] = [
+    pub const ALL: [Kind; 45] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -105,6 +106,7 @@ impl Kind {
         Kind::NodeFailed,
         Kind::NodeDraining,
         Kind::NodeRemoved,
+        Kind::NodeUnregistered,
         Kind::NodeUnhealthy,
         Kind::NodeRecovered,
         Kind::LinkBroken,
@@ -154,6 +156,7 @@ impl Kind {
             Kind::NodeFailed => "node_failed",
             Kind::NodeDraining => "node_draining",
             Kind::NodeRemoved => "node_removed",
+            Kind::NodeUnregistered => "node_unregistered",
             Kind::NodeUnhealthy => "node_unhealthy",
             Kind::NodeRecovered => "node_recovered",
             Kind::LinkBroken => "link_broken",
@@ -204,6 +207,7 @@ impl Kind {
             Kind::NodeFailed => "a node was marked failed",
             Kind::NodeDraining => "a node is being drained",
             Kind::NodeRemoved => "a node was removed",
+            Kind::NodeUnregistered => "this node cannot register, and serves from its stored view",
             Kind::NodeUnhealthy => "this node is much slower than its peers",
             Kind::NodeRecovered => "this node is as fast as its peers again",
             Kind::LinkBroken => "the link to a node is broken; another node relays its messages",
@@ -252,6 +256,7 @@ impl Kind {
             self,
             Kind::NodeDown
                 | Kind::NodeFailed
+                | Kind::NodeUnregistered
                 | Kind::NodeUnhealthy
                 | Kind::LinkBroken
                 | Kind::NodeDamaged
@@ -314,6 +319,7 @@ impl Kind {
             ],
             Kind::SnapshotInstalled => vec![Reason::NewReplica, Reason::FellBehind],
             Kind::NodeUp => vec![Reason::Joined, Reason::Restart, Reason::Reachable],
+            Kind::NodeUnregistered => vec![Reason::LeaderUnreachable],
             Kind::NodeDown => vec![Reason::Unreachable, Reason::Restart],
             Kind::NodeUnhealthy | Kind::NodeRecovered => vec![
                 Reason::SlowSyncs,

@@ -59,7 +59,7 @@ pub(crate) struct Leaderless {
 
 impl Leaderless {
     fn is_unused(&self, cx: &Context) -> bool {
-        !cx.registration.is_complete || cx.view.leaderless.is_empty() && self.replicas.is_empty()
+        !cx.serves_partitions() || cx.view.leaderless.is_empty() && self.replicas.is_empty()
     }
 
     pub fn on_view(&mut self, cx: &Context) {
@@ -78,6 +78,9 @@ impl Leaderless {
         }
         self.background
             .tick(cx, &mut self.shared, &self.replicas, meta_client);
+        if !cx.registration.is_complete {
+            return;
+        }
         let is_due = cx.ticks.is_multiple_of(REPORT_TICKS);
         self.report(cx, meta_client, is_due);
         if is_due {

@@ -254,9 +254,49 @@ impl MetaState {
             })
     }
 
+    /// Returns the keys of the rows that lead from `old` to this state.
+    pub(crate) fn changed_keys(&self, old: &MetaState) -> Vec<Key> {
+        fn changed<'a, T: Clone + PartialEq>(
+            new: &'a SharedMap<T>,
+            old: &'a SharedMap<T>,
+            key: fn(u64) -> Key,
+        ) -> impl Iterator<Item = Key> {
+            let ids = new.changed_ids(old).into_iter();
+            ids.filter(|id| new.get(id) != old.get(id)).map(key)
+        }
+        let cluster = (self.cluster != old.cluster).then_some(Key::CLUSTER);
+        (cluster.into_iter())
+            .chain(changed(&self.nodes, &old.nodes, Key::node))
+            .chain(changed(&self.tables, &old.tables, Key::table))
+            .chain(changed(&self.groups, &old.groups, Key::group))
+            .chain(changed(&self.replies, &old.replies, Key::reply))
+            .chain((self.regions != old.regions).then_some(Key::REGIONS))
+            .chain(changed(&self.archives, &old.archives, Key::archive))
+            .chain(changed(&self.jobs, &old.jobs, Key::job))
+            .chain(changed(&self.tasks, &old.tasks, Key::task))
+            .collect()
+    }
+
+    /// Encodes one row. It has no value if the record does not exist.
+    pub(crate) fn row(&self, key: Key) -> Row {
+        let value = match key.kind {
+            RecordKind::Cluster => Some(self.cluster.to_bytes()),
+            RecordKind::Regions => Some(self.regions.to_bytes()),
+            RecordKind::Node => self.nodes.get(&key.id).map(Encode::to_bytes),
+            RecordKind::Table => self.tables.get(&key.id).map(Encode::to_bytes),
+            RecordKind::Group => self.groups.get(&key.id).map(Encode::to_bytes),
+            RecordKind::Reply => self.replies.get(&key.id).map(Encode::to_bytes),
+            RecordKind::Archive => self.archives.get(&key.id).map(Encode::to_bytes),
+            RecordKind::Job => self.jobs.get(&key.id).map(Encode::to_bytes),
+            RecordKind::Task => self.tasks.get(&key.id).map(Encode::to_bytes),
+        };
+        let key = key.encode();
+        Row { key, value }
+    }
+
     /// If the row is a table that `other` has too, shares the record instead of holding a copy.
     /// Tables make up most of large metadata.
-    pub(super) fn share_table(&mut self, key: &[u8], other: &MetaState) {
+    pub(crate) fn share_table(&mut self, key: &[u8], other: &MetaState) {
         if let Some(Key {
             kind: RecordKind::Table,
             id,

@@ -31,6 +31,9 @@ pub struct View {
     pub meta_leader: Option<NodeId>,
     /// Whether `meta_leader` has not been confirmed lately, so that another node may lead.
     pub is_meta_leader_silent: bool,
+    /// The nodes with which this node serves its partitions while its start is not registered. It
+    /// is empty until the node has given up waiting for the registration.
+    pub admitted_nodes: Arc<BTreeSet<NodeId>>,
     /// The groups with a pending move.
     pub moving: Vec<GroupId>,
     /// The partitions with a pending split.

@@ -225,7 +225,7 @@ impl Source {
 }
 
 /// Returns the rows of one page, and whether more rows follow.
-fn take_page(rows: impl Iterator<Item = Row>, page_bytes: usize) -> (Vec<Row>, bool) {
+pub(crate) fn take_page(rows: impl Iterator<Item = Row>, page_bytes: usize) -> (Vec<Row>, bool) {
     let (mut page, mut bytes) = (Vec::new(), 0);
     for row in rows {
         if bytes >= page_bytes {
@@ -287,13 +287,15 @@ impl Download {
         });
     }
 
-    /// Adds a page. `current` is the state that the watcher has published.
+    /// Adds a page. `current` is the last complete state. Tables that `known` has too are shared
+    /// with it.
     ///
     /// # Errors
     /// Fails if a row cannot be decoded. The whole transfer is then dropped.
     pub fn receive(
         &mut self,
         current: &MetaState,
+        known: &MetaState,
         page: &MetaEvents,
     ) -> Result<Received, Undecodable> {
         self.drop_if_obsolete(current);
@@ -324,7 +326,7 @@ impl Download {
         };
         for row in &page.rows {
             transfer.state.put_row(&row.key, row.value.clone())?;
-            transfer.state.share_table(&row.key, current);
+            transfer.state.share_table(&row.key, known);
         }
         Ok(if page.partial {
             transfer.cursor.offset += page.rows.len() as u64;

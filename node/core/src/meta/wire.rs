@@ -620,20 +620,26 @@ pub struct MetaEvents {
 pub struct DiskMark {
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// With `nonce`, the start of the node that wrote the mark.
+    /// The last registered start of the node that wrote a mark.
     #[prost(uint64, tag = "2")]
     pub incarnation: u64,
+    /// The process that wrote this mark.
     #[prost(fixed64, tag = "3")]
     pub nonce: u64,
-    /// The number of marks that the disk has had.
+    /// The number of marks that registered starts have written.
     #[prost(uint64, tag = "4")]
     pub count: u64,
+    /// The number of marks since the last of those. It has the lowest rank, so that an old copy
+    /// cannot overtake its original by running without a registration.
+    #[prost(uint64, tag = "5")]
+    pub unregistered_count: u64,
 }
 
 impl DiskMark {
     /// Whether a disk that has only the mark `other` lacks writes that preceded this one.
     pub fn is_after(&self, other: &DiskMark) -> bool {
-        (self.incarnation, self.count) > (other.incarnation, other.count)
+        let rank = |it: &DiskMark| (it.incarnation, it.count, it.unregistered_count);
+        rank(self) > rank(other)
     }
 }
 

@@ -12,6 +12,7 @@ use self::requests::PendingMetaRequest;
 use self::watch::Watch;
 use crate::context::io::MetaError;
 use crate::ids::{NodeId, RequestId};
+use crate::meta::MetaState;
 use crate::meta::wire::Outcome;
 
 /// A reactor's connection to the metadata group.
@@ -19,6 +20,9 @@ use crate::meta::wire::Outcome;
 pub struct MetadataClient {
     /// The node that is presumed to lead the metadata.
     pub leader_hint: Option<NodeId>,
+    /// The latest metadata from the local replica or the watch. A watch continues from here, and
+    /// not from a stored view, which can belong to a history that a rollback has discarded.
+    pub latest: MetaState,
     /// When the local replica or a watched one last knew a leader, in monotonic µs.
     leader_known_at_us: u64,
     /// The changes that this reactor has requested.

@@ -263,10 +263,12 @@ impl MetadataClient {
             Some(_) => tries / 3,
             None => tries,
         };
-        let mut known: Vec<NodeId> = cx.view.meta_replicas().into_iter().collect();
-        if known.is_empty() {
-            known = cx.config.seeds.clone();
+        let mut known = cx.view.meta_replicas();
+        // All voters of a stored view may have been replaced since.
+        if known.is_empty() || !cx.registration.is_complete {
+            known.extend(&cx.config.seeds);
         }
+        let mut known: Vec<NodeId> = known.into_iter().collect();
         if known.iter().any(may_respond) {
             known.retain(may_respond);
         }

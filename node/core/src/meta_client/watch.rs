@@ -38,7 +38,10 @@ impl MetadataClient {
         if has_live_metadata_replica(cx) || cx.config.reactor != 0 {
             return Received::Ignored;
         }
-        let received = self.watch.download.receive(&cx.view.state, events);
+        let received = self
+            .watch
+            .download
+            .receive(&self.latest, &cx.view.state, events);
         let received = received.unwrap_or_else(|error| {
             cx.report_malformed_transfer(GroupId::META, from, &error);
             Received::Ignored
@@ -51,10 +54,10 @@ impl MetadataClient {
         received
     }
 
-    /// Asks the sender of a page for the next one, if the view is still behind.
+    /// Asks the sender of a page for the next one, if the node is still behind.
     pub fn request_next_page(&mut self, cx: &mut Context, from: NodeId, events: &MetaEvents) {
         self.watch.source = Some((from, cx.now.mono_us));
-        if cx.view.revision() < events.latest {
+        if self.latest.revision() < events.latest {
             self.request_events(cx, from);
         }
     }
@@ -72,7 +75,7 @@ impl MetadataClient {
         }
         let attempt = match cx.ticks % WATCH_TICKS {
             1 => cx.ticks / WATCH_TICKS,
-            _ if !cx.view.state.is_loaded() => cx.ticks,
+            _ if !self.latest.is_loaded() => cx.ticks,
             _ => return,
         };
         let target = self.target(cx, attempt as u32);
@@ -83,7 +86,7 @@ impl MetadataClient {
 
     fn request_events(&mut self, cx: &mut Context, to: NodeId) {
         self.watch.requested_at_us = cx.now.mono_us;
-        let request = PeerMessage::MetaWatch(self.watch.download.request(&cx.view.state));
+        let request = PeerMessage::MetaWatch(self.watch.download.request(&self.latest));
         cx.send(to, Target::Group(GroupId::META), Lane::Small, request);
     }
 

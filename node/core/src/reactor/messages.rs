@@ -91,8 +91,9 @@ impl Reactor {
             PeerMessage::StartCheckResponse(response) => {
                 self.rollback.on_response(&mut self.cx, from, response)
             }
+            PeerMessage::DiskMark(mark) => self.rollback.on_marks(&self.cx, &[mark]),
             PeerMessage::NodeReport(report) => {
-                self.rollback.on_report(&self.cx, &report.marks);
+                self.rollback.on_marks(&self.cx, &report.marks);
                 on_node_report(&mut self.cx, report)
             }
             PeerMessage::RegionReport(report) => self.regions.on_report(&self.cx, report),
@@ -140,7 +141,7 @@ impl Reactor {
             .is_some_and(|r| r.partition().is_some());
         // A damaged follower may hold wrong rows. A damaged leader has no better successor.
         let is_distrusted = self.cx.health.damage.is_some() && !self.cx.replicas.leads(group);
-        if !known || !self.cx.registration.is_complete || is_distrusted {
+        if !known || !self.cx.serves_partitions_with(from) || is_distrusted {
             let reply = ForwardResponse {
                 id: forward.id,
                 group: group.0,

@@ -19,7 +19,7 @@
 //! | `tick` | The order of the periodic work. |
 //! | `messages` | The dispatch of frames, peer messages and the gateway's responses. |
 //! | `ready` | The Raft ready loop. |
-//! | `views` | Publishes and applies metadata views. |
+//! | `views` | Stores, publishes and applies metadata views. |
 //! | `capacity` | The messages and the periodic work of global admission control. |
 //! | [`jobs`] | The queue in which the runtime runs the reactors' flushes and installs. |
 //! | `status` | What metrics and invariant checks read. |
@@ -69,6 +69,7 @@ use crate::scrub::Scrubber;
 use crate::store::{Reader, RecoveredLog};
 use crate::time::Now;
 use crate::transactions::coordinator::Coordinator;
+use crate::view_log::ViewLog;
 
 /// The event loop of one core, with its components.
 #[derive(Debug)]
@@ -85,6 +86,7 @@ pub struct Reactor {
     pub(crate) meta_client: MetadataClient,
     pub(crate) reporter: Reporter,
     rollback: RollbackCheck,
+    views: ViewLog,
     scrubber: Scrubber,
     replays: ReplayFilter,
     /// When the last tick ran, in monotonic µs.
@@ -119,6 +121,7 @@ impl Reactor {
                 0 => RollbackCheck::recover(config.node, logs)?,
                 _ => RollbackCheck::default(),
             },
+            views: ViewLog::default(),
             cx: Context::new(config, now),
             lifecycle: Lifecycle::new(now),
             snapshots: Snapshots::default(),
@@ -142,7 +145,9 @@ impl Reactor {
             .leaderless
             .replicas
             .recover(&mut reactor.cx, store, logs)?;
-        reactor.publish_own_metadata();
+        if reactor.cx.config.reactor == 0 {
+            reactor.recover_view(logs)?;
+        }
         reactor.cx.elect_sole_voters();
         Ok(reactor)
     }

@@ -38,8 +38,8 @@ impl Reactor {
         &self.cx.view
     }
 
-    /// Whether this start of the node is registered in the metadata. Its partition replicas are
-    /// active only then.
+    /// Whether this start of the node is registered in the metadata. Replicas are created and
+    /// removed only then.
     pub fn is_ready(&self) -> bool {
         self.cx.registration.is_complete
     }

@@ -46,6 +46,7 @@ impl Reactor {
         for input in inputs {
             self.on_input(input);
         }
+        self.publish_stored_view();
         self.request_capacity();
         let mut actions = Vec::new();
         self.cx.gateway.on_time(&self.cx.view, now, &mut actions);
@@ -62,6 +63,7 @@ impl Reactor {
                 break;
             }
         }
+        self.store_view();
         self.leaderless.replicas.end_step(&mut self.cx.log);
         self.cx.outbox.send_raft_frames(now);
         self.cx.use_relays();

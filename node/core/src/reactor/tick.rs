@@ -103,6 +103,7 @@ impl Reactor {
             let leader = self.meta_client.meta_leader(&self.cx);
             self.publish_meta_leader(leader.or(self.cx.view.meta_leader));
             self.rollback.tick(&mut self.cx, &self.meta_client);
+            self.publish_admitted_nodes();
             self.meta_client.register(&mut self.cx);
         }
         report_pending_tables(&mut self.cx, &self.meta_client);

@@ -1,42 +1,80 @@
-//! Publishes new metadata views, and applies them to the components.
+//! Stores and publishes new metadata views, and applies them to the components.
 
 use std::sync::Arc;
 
 use super::Reactor;
 use crate::context::io::{Fatal, Output};
-use crate::context::replicas::Replica;
+use crate::events::{Event, Kind, Reason};
 use crate::ids::{GroupId, NodeId};
-use crate::meta::records::NodeState;
 use crate::meta::view::ViewChanges;
 use crate::meta::watch::Received;
 use crate::meta::wire::MetaEvents;
 use crate::meta::{MetaState, View};
 use crate::mutants::{Mutant, active};
 use crate::replica::split::parent::drive_splits;
+use crate::store::RecoveredLog;
+use crate::stored::Undecodable;
+use crate::view_log::ViewLog;
 
 impl Reactor {
-    /// Publishes the state of the local metadata replica if it is newer than the view.
+    /// Publishes the view that is on the disk, or else the state of the local metadata replica.
+    pub(super) fn recover_view(&mut self, logs: &[RecoveredLog]) -> Result<(), Undecodable> {
+        let own = self.own_metadata().unwrap_or_default();
+        self.views = ViewLog::recover(logs, &own)?;
+        if self.views.stored().is_loaded() {
+            self.rollback.allow_unregistered_service(&self.cx);
+            self.publish(self.views.stored().clone());
+        }
+        self.publish_own_metadata();
+        Ok(())
+    }
+
+    fn own_metadata(&self) -> Option<MetaState> {
+        let replica = self.cx.replicas.get(&GroupId::META)?;
+        Some(replica.metadata()?.state.clone())
+    }
+
+    /// Publishes the state of the local metadata replica if it is newer than what the watch has.
     pub(super) fn publish_own_metadata(&mut self) {
-        let Some(metadata) = self
-            .cx
-            .replicas
-            .get(&GroupId::META)
-            .and_then(Replica::metadata)
-        else {
-            return;
-        };
-        if metadata.state.revision() > self.cx.view.revision() {
-            let state = metadata.state.clone();
+        let latest = self.meta_client.latest.revision();
+        if let Some(state) = self.own_metadata().filter(|it| it.revision() > latest) {
+            self.on_metadata(state);
+        }
+    }
+
+    fn on_metadata(&mut self, state: MetaState) {
+        self.cx.learn_version(state.cluster.cluster_version);
+        self.meta_client.latest = state.clone();
+        if let Some(state) = self.views.offer(&self.cx, state) {
+            self.publish(state);
+        }
+    }
+
+    /// Continues to write the latest metadata to the disk.
+    pub(super) fn store_view(&mut self) {
+        // With a view but without the first replica, the node would not repeat its bootstrap.
+        let replica = self.cx.replicas.get(&GroupId::META);
+        if replica.is_none_or(|it| it.installing.is_none()) {
+            let page_bytes = self.cx.config.tuning.meta_page_bytes;
+            self.views.write(&mut self.cx.log, page_bytes);
+        }
+    }
+
+    /// Publishes the metadata that had to be on the disk first, if it is there now.
+    pub(super) fn publish_stored_view(&mut self) {
+        if let Some(state) = self.views.finish_write(&self.cx.log, self.cx.config.node) {
             self.publish(state);
         }
     }
 
     fn publish(&mut self, state: MetaState) {
-        let view = Arc::new(
-            self.cx
-                .view
-                .next(state, self.meta_client.meta_leader(&self.cx)),
-        );
+        let leader = self.meta_client.meta_leader(&self.cx);
+        self.share(self.cx.view.next(state, leader));
+    }
+
+    /// Passes a view to all threads of the node.
+    fn share(&mut self, view: View) {
+        let view = Arc::new(view);
         self.cx.learn_version(view.state.cluster.cluster_version);
         self.cx.outbox.push(Output::View(view.clone()));
         self.on_view(view);
@@ -49,10 +87,28 @@ impl Reactor {
             && self.cx.config.reactor == 0
             && self.cx.view.state.is_loaded()
         {
-            let view = Arc::new(self.cx.view.with_meta_leader(leader, is_silent));
-            self.cx.outbox.push(Output::View(view.clone()));
-            self.on_view(view);
+            self.share(self.cx.view.with_meta_leader(leader, is_silent));
         }
+    }
+
+    /// Tells all threads with which nodes they may serve without a registration, if that has
+    /// changed.
+    pub(super) fn publish_admitted_nodes(&mut self) {
+        if self.cx.registration.is_complete {
+            return;
+        }
+        let admitted = self.rollback.admitted_nodes(&self.cx);
+        if admitted == *self.cx.view.admitted_nodes {
+            return;
+        }
+        if !self.cx.serves_partitions() {
+            let event = Event::new(Kind::NodeUnregistered, Reason::LeaderUnreachable);
+            self.cx
+                .emit(event.with_node(&self.cx.view.state, self.cx.config.node.0));
+        }
+        let mut view = View::clone(&self.cx.view);
+        view.admitted_nodes = Arc::new(admitted);
+        self.share(view);
     }
 
     /// Adopts a view, and brings the replicas and the gateway in line with it.
@@ -64,21 +120,18 @@ impl Reactor {
         }
         let changes = view.changes_since(&self.cx.view);
         let was_registered = self.cx.registration.is_complete;
+        let was_serving = self.cx.serves_partitions();
         self.cx.view = view.clone();
+        self.cx.registration.is_complete |= self.cx.is_registered_in(&view.state);
+        if !was_serving && self.cx.serves_partitions() {
+            self.cx.elect_sole_voters();
+            self.cx.due.dirty.extend(self.cx.replicas.keys().copied());
+        }
         let me = self.cx.config.node;
-        if let Some(node) = view.node(me) {
-            let now_registered = (node.incarnation, node.nonce)
-                == (self.cx.config.incarnation, self.cx.config.nonce);
-            if now_registered && !self.cx.registration.is_complete {
-                self.cx.registration.is_complete = true;
-                self.cx.elect_sole_voters();
-                self.cx.due.dirty.extend(self.cx.replicas.keys().copied());
-            }
-            if node.state() == NodeState::Removed {
-                self.cx.outbox.push(Output::Fatal(Fatal::Removed(format!(
-                    "node {me} was removed from the cluster; its disk cannot be used again"
-                ))));
-            }
+        if view.is_removed(me) {
+            self.cx.outbox.push(Output::Fatal(Fatal::Removed(format!(
+                "node {me} was removed from the cluster; its disk cannot be used again"
+            ))));
         }
         // What was recovered from the disk is in no set yet.
         if !was_registered {
@@ -126,7 +179,7 @@ impl Reactor {
         match self.meta_client.on_events(&mut self.cx, from, events) {
             Received::Ignored => return,
             Received::Partial => {}
-            Received::Complete(state) => self.publish(*state),
+            Received::Complete(state) => self.on_metadata(*state),
         }
         self.meta_client
             .request_next_page(&mut self.cx, from, events);

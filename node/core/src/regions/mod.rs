@@ -95,7 +95,8 @@ pub(crate) struct Replicator {
 impl Replicator {
     pub fn tick(&mut self, cx: &mut Context, meta_client: &mut MetadataClient) {
         self.responder.tick(cx);
-        if cx.view.state.regions.name.is_empty() {
+        // Only a registration tells the region's history of a start, which may follow a rollback.
+        if cx.view.state.regions.name.is_empty() || !cx.registration.is_complete {
             return;
         }
         self.receiver.tick(cx);
@@ -146,6 +147,9 @@ impl Replicator {
         let bytes = payload.len();
         let regions = cx.view.state.regions.clone();
         let result = wire::decode_request(payload).and_then(|(request, history)| {
+            if !cx.registration.is_complete {
+                return Err(Failure::busy());
+            }
             let Some(peer) = regions.peer(&region) else {
                 return Err(Failure::new(format!(
                     "the region {region} is not a peer of the cluster that it contacted: add it to \

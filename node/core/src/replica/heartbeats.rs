@@ -26,11 +26,11 @@ use crate::wire::{Heartbeat, HeartbeatFrame, Heartbeats};
 const HEARTBEATS_PER_FRAME: usize = 5000;
 
 pub fn tick_groups(cx: &mut Context) {
-    let (tick, is_registered) = (current_tick(cx), cx.registration.is_complete);
+    let (tick, is_serving) = (current_tick(cx), cx.serves_partitions());
     let awake = std::mem::take(&mut cx.due.tick_sets.awake);
     let mut heartbeats: BTreeMap<NodeId, Vec<Heartbeat>> = BTreeMap::new();
     let mut visit = |id: GroupId, replica: &mut Replica| {
-        if (is_registered || id == GroupId::META) && replica.tick(tick) {
+        if (is_serving || id == GroupId::META) && replica.tick(tick) {
             cx.due.dirty.insert(id);
         }
         if !replica.group.is_quiesced() {
@@ -82,7 +82,7 @@ pub fn on_heartbeats(cx: &mut Context, lifecycle: &mut Lifecycle, from: NodeId, 
     let (now, tick) = (cx.now, current_tick(cx));
     let mut responses = HeartbeatFrame::new(0, sent_at);
     for heartbeat in heartbeats {
-        let is_active = cx.registration.is_active(heartbeat.group);
+        let is_active = cx.accepts(heartbeat.group, from);
         let replica = cx.replicas.get_mut(&heartbeat.group).filter(|_| is_active);
         let taken = replica.and_then(|replica| {
             let is_idle = sent_at > 0 && replica.is_idle();

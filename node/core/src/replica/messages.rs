@@ -23,7 +23,7 @@ impl Lifecycle {
     /// Passes a message to its Raft group, which is then dirty.
     pub fn on_raft(&mut self, cx: &mut Context, from: NodeId, mut message: RaftMessage) {
         let id = message.group;
-        if !cx.registration.is_active(id) {
+        if !cx.accepts(id, from) {
             cx.counts.votes_held += u64::from(is_vote(message.message.get_msg_type()));
             return;
         }

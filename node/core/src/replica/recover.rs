@@ -113,7 +113,7 @@ impl Lifecycle {
 
 pub(crate) fn raft_logs(logs: &[RecoveredLog]) -> impl Iterator<Item = &RecoveredLog> {
     logs.iter()
-        .filter(|log| store::root_of_log(log.replica).is_none() && log.replica != store::MARKS_LOG)
+        .filter(|log| store::root_of_log(log.replica).is_none() && log.replica < store::MARKS_LOG)
 }
 
 /// Recovers a replica that has both a log and state in the engine.

@@ -90,8 +90,8 @@ pub trait Network: Send + Sync + 'static {
     /// Sends frames without blocking. Frames that cannot be sent are dropped.
     fn send_all(&self, frames: Vec<(NodeId, Lane, Bytes)>);
 
-    /// Replaces the addresses of the peers.
-    fn set_peers(&self, addresses: HashMap<NodeId, String>);
+    /// Takes the addresses of the peers from a view.
+    fn set_peers(&self, view: &View);
 }
 
 /// The [`Network`] of a single-node cluster. It discards all frames.
@@ -101,7 +101,7 @@ pub struct NoNetwork;
 impl Network for NoNetwork {
     fn send_all(&self, _: Vec<(NodeId, Lane, Bytes)>) {}
 
-    fn set_peers(&self, _: HashMap<NodeId, String>) {}
+    fn set_peers(&self, _: &View) {}
 }
 
 /// Returns 64 random bits from the operating system.

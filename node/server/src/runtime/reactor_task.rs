@@ -16,7 +16,7 @@ use bytes::Bytes;
 use flume::{Receiver, Sender, TrySendError};
 use kv_core::admission::Charge;
 use kv_core::api::{Operation, RowSource};
-use kv_core::ids::{GroupId, NodeId};
+use kv_core::ids::GroupId;
 use kv_core::meta::View;
 use kv_core::meta::wire::Outcome;
 use kv_core::partition::ReadResult;
@@ -692,16 +692,8 @@ impl ReactorTask {
     }
 
     fn publish(&mut self, view: &Arc<View>) {
-        let addresses: HashMap<NodeId, String> = view
-            .state
-            .nodes
-            .keys()
-            .map(|id| NodeId(*id))
-            .filter(|id| *id != self.mailboxes.node && !view.is_removed(*id))
-            .filter_map(|id| Some((id, view.address(id, "peer")?.to_owned())))
-            .collect();
         if !self.mailboxes.describes_original(view) {
-            self.network.set_peers(addresses);
+            self.network.set_peers(view);
         }
         self.seen = view.clone();
         self.mailboxes.view.store(view.clone());

@@ -324,7 +324,7 @@ impl Network for RecordingNetwork {
         self.calls.lock().push((frames.len(), self.log.len()));
     }
 
-    fn set_peers(&self, _: HashMap<NodeId, String>) {}
+    fn set_peers(&self, _: &View) {}
 }
 
 #[test]

@@ -151,6 +151,8 @@ impl Node {
         transport.set_peers(addresses.clone());
         let peers = Peers {
             transport: OnceLock::new(),
+            node,
+            seeds: addresses.clone(),
             addresses: parking_lot::Mutex::new(addresses),
         };
         // These cannot fail, because nothing else sets the cells.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_core::ids::NodeId;
+use kv_core::meta::View;
 use kv_core::meta::records::NodeState;
 use kv_core::reactor::{Fatal, Lane as CoreLane};
 use kv_probes::causes::describe;
@@ -24,6 +25,9 @@ const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
 /// Sends the core's frames through the transport.
 pub(super) struct Peers {
     pub(super) transport: OnceLock<Arc<Transport>>,
+    pub(super) node: NodeId,
+    /// The addresses in the configuration.
+    pub(super) seeds: HashMap<NodeId, String>,
     pub(super) addresses: parking_lot::Mutex<HashMap<NodeId, String>>,
 }
 
@@ -41,7 +45,15 @@ impl Network for Peers {
         }
     }
 
-    fn set_peers(&self, addresses: HashMap<NodeId, String>) {
+    fn set_peers(&self, view: &View) {
+        let members = view.state.nodes.keys().map(|id| NodeId(*id));
+        let members = members.filter(|id| *id != self.node && !view.is_removed(*id));
+        let members = members.filter_map(|id| Some((id, view.address(id, "peer")?)));
+        // A stored view can be older than all nodes that still exist.
+        let seeds = self.seeds.iter().map(|(id, address)| (*id, &**address));
+        let newer = seeds.filter(|(id, _)| view.node(*id).is_none());
+        let addresses = members.chain(newer).map(|(id, it)| (id, it.to_owned()));
+        let addresses: HashMap<NodeId, String> = addresses.collect();
         let mut known = self.addresses.lock();
         if *known == addresses || addresses.is_empty() {
             return;

@@ -45,6 +45,7 @@ mod removed_nodes;
 mod replicas_restored;
 pub mod restart_locks;
 mod same_state;
+pub mod stored_epochs;
 mod stream_shards;
 mod timestamps;
 pub mod tombstones;

@@ -7,6 +7,7 @@ use crate::node::REACTORS;
 use bytes::Bytes;
 use kv_core::ids::GroupId;
 use kv_core::ids::NodeId;
+use kv_core::meta::wire::Change;
 use kv_core::reactor::Input;
 use kv_core::version;
 use kv_core::wire::{self, health::Probe};
@@ -31,6 +32,9 @@ impl World {
             && let Ok(wire::Frame::Relayed { from, .. }) = wire::decode(&frame, |_| false)
             && self.network.is_cut(from.0, to.0)
         {
+            return;
+        }
+        if self.at_us < self.node(from).unregistered_until_us && !self.healed && registers(&frame) {
             return;
         }
         if let Some(traffic) = &mut self.traffic {
@@ -102,4 +106,12 @@ impl World {
             self.deliver(node, reactor, Input::Frame(NodeId(from), frame.clone()));
         }
     }
+}
+
+fn registers(frame: &Bytes) -> bool {
+    matches!(
+        wire::decode(frame, |_| false),
+        Ok(wire::Frame::Message(wire::PeerMessage::MetaRequest(request)))
+            if matches!(request.change, Some(Change::Register(_)))
+    )
 }

@@ -43,6 +43,12 @@ impl World {
         self.note_process(id);
         if self.node(id).generation > 1 {
             self.counts.restarts += 1;
+            // The node counts as down meanwhile, and must not be replaced for that.
+            let is_kept = self.plan.repair_after_ms == 0 && self.plan.operator_requests.is_empty();
+            if is_kept && !self.plan.faults.is_empty() && random.chance(400) {
+                let until_us = at + random.between(4_000, 12_000) * MILLISECOND;
+                self.node(id).unregistered_until_us = until_us;
+            }
         }
         self.trace
             .note(at, &[2, id], || format!("node {id} starts"));

@@ -139,6 +139,10 @@ impl World {
             Output::View(view) => {
                 let result = self.invariants.on_view(&view, at);
                 self.check(result);
+                let old = std::mem::replace(&mut self.node(id).disk.published, view.clone());
+                self.check(crate::invariants::stored_epochs::check(id, &old, &view));
+                self.counts.unregistered_starts +=
+                    u64::from(old.admitted_nodes.is_empty() && !view.admitted_nodes.is_empty());
                 self.count_down_nodes(&view.state);
                 self.trace.note(at, &[6, id, view.revision()], || {
                     format!("node {id} sees revision {}", view.revision())

@@ -1,7 +1,7 @@
 //! Creates, splits and deletes the local replicas so that they match the metadata.
 //!
-//! A node acts only on views that include the registration of its current start. Its view therefore
-//! never goes back, even across restarts, and the epochs need not be stored.
+//! A node stores a view with a new epoch before it publishes it (`view_log`). The epochs therefore
+//! never go back, even across restarts, and the replicas need not store them.
 
 use bytes::Bytes;
 use prost::Message;

@@ -101,7 +101,7 @@ fn record_at(cx: &Context, group: u64, epoch: u64) -> Option<Arc<GroupRecord>> {
     let is_current = record.quorum_epoch() == epoch
         || active(Mutant::CopiesBeforeEpoch) && record.quorum_epoch() > epoch;
     let is_own = record.is_leaderless() && cx.owns(GroupId(record.root));
-    (cx.registration.is_complete && is_own && is_current).then(|| record.clone())
+    (cx.serves_partitions() && is_own && is_current).then(|| record.clone())
 }
 
 fn is_current(cx: &Context, group: &GroupRecord) -> bool {
@@ -126,7 +126,9 @@ impl Replicas {
         };
         let served = match (record_at(cx, request.group, request.epoch), request.kind) {
             _ if self.jobs.len() >= JOBS_MAX => Err(throttled(&cx.config, Throttle::NodeQueue)),
-            (Some(group), Some(call)) => self.serve(cx, to, group, call),
+            (Some(group), Some(call)) if cx.serves_partitions_with(from) => {
+                self.serve(cx, to, group, call)
+            }
             _ => Err(Failure::NotReady),
         };
         if let Err(failure) = served {

@@ -76,7 +76,11 @@ impl Watcher {
 
     /// Returns false if the page was ignored.
     fn receive(&mut self, page: &MetaEvents) -> bool {
-        match self.download.receive(&self.state, page).unwrap() {
+        match self
+            .download
+            .receive(&self.state, &self.state, page)
+            .unwrap()
+        {
             Received::Ignored => return false,
             Received::Partial => {}
             Received::Complete(state) => self.state = *state,

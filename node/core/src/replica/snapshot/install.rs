@@ -36,7 +36,7 @@ impl Snapshots {
             .replicas
             .get(&id)
             .is_some_and(|r| r.group.replica == to && !r.group.is_installing());
-        if !mine || !cx.registration.is_active(id) {
+        if !mine || !cx.accepts(id, from) {
             return None;
         }
         let lacks_memory = chunk.number == 0

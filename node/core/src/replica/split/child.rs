@@ -89,7 +89,7 @@ impl Lifecycle {
             dedup_table_from_rows(requests),
             intents,
         ));
-        let campaigns = campaigns && cx.registration.is_complete && !restarted;
+        let campaigns = campaigns && cx.serves_partitions() && !restarted;
         if campaigns {
             partition.start_leader_wait(cx.now);
         }

@@ -170,6 +170,7 @@ impl NodeControl {
         }
         match view.node(self.node) {
             Some(node) if node.incarnation == self.incarnation => None,
+            _ if view.admitted_nodes.contains(&self.node) => None,
             _ => Some("this node has not registered its latest start with the metadata leader yet"),
         }
     }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use kv_core::ids::ReplicaId;
 use kv_core::reactor::{RecoverError, applied_entries};
 use kv_core::store::span::Span;
-use kv_core::store::{LogWrite, Result, Store};
+use kv_core::store::{Error, LogWrite, Result, Store, VIEW_LOG};
 use raft::eraftpb::HardState;
 
 use super::scan::{self, Repair};
@@ -51,7 +51,15 @@ pub fn prepare(log: &OpenLog, store: &dyn Store) -> Result<()> {
     for replica in log.replicas().map(ReplicaId) {
         let span = log.spans.lock().get(replica);
         if let Some(span) = span {
-            let write = needed(log, replica, span, applied.get(&replica).copied())?;
+            let write = match needed(log, replica, span, applied.get(&replica).copied()) {
+                // The view shares old records with applied entries, and can be downloaded again.
+                Err(Error::Corrupt { .. }) if replica == VIEW_LOG => LogWrite {
+                    replica,
+                    reset: Some((span.last, 1)),
+                    ..LogWrite::default()
+                },
+                write => write?,
+            };
             copy.append(&[write], false)?;
         }
     }
