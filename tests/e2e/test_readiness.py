@@ -4,11 +4,10 @@ A node is ready once it has joined and knows the routes, regardless of the other
 it transfers its leaderships, becomes unready, and keeps serving for the drain period.
 """
 
-import contextlib
 import http.client
 import re
+import shutil
 import signal
-import socket
 import time
 import urllib.error
 import urllib.request
@@ -18,6 +17,7 @@ import pytest
 from harness.client import create_table
 from harness.process import is_alive
 from harness.wait import eventually
+from test_copies import start_node
 
 pytestmark = pytest.mark.part("processes")
 
@@ -59,23 +59,19 @@ def test_node_stays_ready_without_quorum(cluster):
         time.sleep(0.5)
 
 
-def test_unregistered_node_is_live_but_not_ready(cluster):
+def test_node_without_metadata_is_live_but_not_ready(cluster):
     rides = cluster()
     rides.start()
     rides.kill_all()
-    # The node must register its start with the metadata group, which has no quorum while the ports
-    # of the other nodes are in use.
-    with contextlib.ExitStack() as taken:
-        for name in ("rides-2", "rides-3"):
-            host, port = rides.config(name)["listen"]["dynamo"].rsplit(":", 1)
-            taken.enter_context(socket.create_server((host, int(port))))
-        rides.start(wait=False)
-        eventually("rides-1 is live", lambda: probe(rides, "rides-1", "/healthz")[0] == 200, 30, every=0.1)
-        for _ in range(10):
-            assert probe(rides, "rides-1", "/readyz")[0] == 503
-            time.sleep(0.3)
-        assert not any(map(rides.is_running, ("rides-2", "rides-3")))
-    eventually("rides-1 is ready", lambda: probe(rides, "rides-1", "/readyz")[0] == 200, 60, every=0.1)
+    shutil.rmtree(rides.node_dir("rides-2") / "data")
+    node = start_node(rides, "rides-1")
+    eventually("rides-1 serves from its stored view", lambda: probe(rides, "rides-1", "/readyz")[0] == 200, 30, every=0.1)
+    node.kill()
+    start_node(rides, "rides-2")
+    eventually("rides-2 is live", lambda: probe(rides, "rides-2", "/healthz")[0] == 200, 30, every=0.1)
+    for _ in range(15):
+        assert probe(rides, "rides-2", "/readyz")[0] == 503
+        time.sleep(0.3)
 
 
 def test_terminating_node_transfers_leaders_and_drains(cluster, log_result):
