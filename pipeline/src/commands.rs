@@ -8,7 +8,8 @@ use kv_pipeline_spec::spec::Start;
 use kv_pipeline_spec::status::{State, Status};
 use kv_pipeline_spec::valid::Output;
 
-use crate::context::{Context, now_ms};
+use crate::clock::now_ms;
+use crate::context::Context;
 use crate::dead_letters::{self, Letter};
 use crate::problems::Problem;
 use crate::record::Record;

@@ -5,7 +5,6 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use kv_pipeline_spec::spec::Remote;
 use kv_pipeline_spec::valid::{Output, Pipeline};
@@ -155,10 +154,4 @@ impl Context {
                 .unwrap_or(1)
                 .max(1)
     }
-}
-
-/// Returns the time in milliseconds since 1970.
-pub fn now_ms() -> u64 {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);
-    elapsed.map_or(0, |elapsed| elapsed.as_millis() as u64)
 }

@@ -8,7 +8,8 @@ use serde::Deserialize;
 
 use crate::client::Error;
 use crate::client::items::{If, fields_of, item, number, string};
-use crate::context::{Context, now_ms};
+use crate::clock::now_ms;
+use crate::context::Context;
 use crate::record::Record;
 use crate::tables::{self, EXPIRES_AT};
 

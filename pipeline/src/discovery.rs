@@ -7,7 +7,8 @@ use kv_pipeline_spec::status::State;
 
 use crate::balance::data_lost;
 use crate::client::items::If;
-use crate::context::{Context, now_ms};
+use crate::clock::now_ms;
+use crate::context::Context;
 use crate::lineage;
 use crate::problems::Problem;
 use crate::store::{self, Checkpoint, Control, CutoverStep};

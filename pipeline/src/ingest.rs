@@ -28,7 +28,8 @@ use tokio::time::timeout;
 use crate::aggregate::{PAYLOAD, PAYLOAD_BYTES_MAX, summarize_post};
 use crate::client;
 use crate::client::items::{If, item, number, string, text_in};
-use crate::context::{Context, now_ms};
+use crate::clock::now_ms;
+use crate::context::Context;
 use crate::tables::EXPIRES_AT;
 use crate::worker::Worker;
 

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use crate::client;
 use crate::client::items::If;
 use crate::client::scan::Segment;
-use crate::context::{Context, now_ms};
+use crate::clock::now_ms;
+use crate::context::Context;
 use crate::sequence::Sequence;
 use crate::store::Checkpoint;
 

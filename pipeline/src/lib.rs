@@ -12,7 +12,7 @@
 //!   checkpoint table).
 //! - Records: `reader`, `record`, `sequence`, `sink`, `aggregate`, `ingest` and `dead_letters`.
 //! - `migration`: the commands `verify` and `cutover`.
-//! - Access: `client`, `tables`, `description`, `plain_json`, `secret` and `tls`.
+//! - Access: `client`, `clock`, `tables`, `description`, `plain_json`, `secret` and `tls`.
 
 #![forbid(unsafe_code)]
 
@@ -20,6 +20,7 @@ mod aggregate;
 mod balance;
 pub mod cli;
 mod client;
+mod clock;
 mod commands;
 mod context;
 mod dead_letters;

@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::balance::View;
 use crate::client::items::If;
-use crate::context::{Context, now_ms};
+use crate::clock::now_ms;
+use crate::context::Context;
 use crate::discovery::Discovery;
 use crate::lease::{Interruption, Lease};
 use crate::problems::Problem;

@@ -286,7 +286,7 @@ def test_a_profile_is_standard_credentials(node, dev, tmp_path, seed):
 
 @pytest.mark.parametrize("reports_progress", [True, False])
 def test_a_stream_that_expires_during_the_snapshot_is_a_loss(dev, tmp_path, seed, reports_progress):
-    source, home = dev(data_dir=tmp_path / "data"), dev()
+    source, home = dev(data_dir=tmp_path / "data"), dev(data_dir=tmp_path / "home")
     create_source(source.client(), TABLE)
     load(source.url, TABLE, numbered(500, 400))
     amazon = Amazon(source.url, seed, is_unreliable=False)
@@ -305,9 +305,10 @@ def test_a_stream_that_expires_during_the_snapshot_is_a_loss(dev, tmp_path, seed
     for item in range(20):
         RawClient(source.url).put(TABLE, f"item-{item}", 1)
     source.stop()
+    home.stop()
 
     tomorrow = {"LD_PRELOAD": str(shim.build(tmp_path, "clock", shim.WRONG_CLOCK)), "CLOCK_AHEAD": str(25 * 3600)}
-    source = dev(data_dir=tmp_path / "data", env=tomorrow)
+    source, home = (dev(data_dir=tmp_path / name, env=tomorrow) for name in ("data", "home"))
     amazon.url, streams = source.url, dynamodb_streams(source.url)
     arn = source.client().describe_table(TableName=TABLE)["Table"]["LatestStreamArn"]
 
@@ -317,7 +318,8 @@ def test_a_stream_that_expires_during_the_snapshot_is_a_loss(dev, tmp_path, seed
 
     eventually("the changes expire", lambda: not any(map(has_records, streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"])), every=0.2)
     pipeline = pipeline_with()
-    pipeline.env = KEY | tomorrow
+    # The worker's own clock still shows yesterday. It takes the time from its cluster.
+    pipeline.env = KEY
     worker = pipeline.start()
     assert "expired before they were read" in worker.wait_for_state("DataLost")
     fails(pipeline, "DataLost", "cutover", "--yes")

@@ -32,7 +32,7 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use self::credentials::Credentials;
 use crate::secret::{self, Secret};
-use crate::{plain_json, tls};
+use crate::{clock, plain_json, tls};
 
 /// Longer than the default request timeout of a node.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -414,6 +414,13 @@ impl Client {
         let exchange = async {
             let response = request.timeout(timeout).send().await?;
             let status = response.status();
+            // Nodes whose clocks have stepped far reject the signature, so their time is not taken.
+            if let Service::Cluster { .. } = self.options.service
+                && let Some(date) = response.headers().get("date")
+                && status.is_success()
+            {
+                clock::observe(date.as_bytes(), began.elapsed());
+            }
             Ok::<_, reqwest::Error>((status, tls::read_body(response, bytes_max).await?))
         };
         let result = exchange.await;

@@ -15,7 +15,8 @@ use kv_pipeline_spec::status::State;
 use kv_pipeline_spec::valid::Output;
 
 use crate::balance::View;
-use crate::context::{Context, Side, now_ms};
+use crate::clock::now_ms;
+use crate::context::{Context, Side};
 use crate::description::Description;
 use crate::discovery::Discovery;
 use crate::problems::Problem;

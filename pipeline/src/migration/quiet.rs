@@ -9,7 +9,8 @@ use futures::future::try_join_all;
 
 use super::{POLL, check_state, discover, not_now, view_of};
 use crate::balance::View;
-use crate::context::{Context, now_ms};
+use crate::clock::now_ms;
+use crate::context::Context;
 use crate::lineage;
 use crate::problems::Problem;
 use crate::reader::Reader;

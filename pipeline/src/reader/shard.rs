@@ -11,7 +11,8 @@ use std::time::Duration;
 use super::{Error, Page, RECORDS_MAX};
 use crate::client::streams::{Origin, Records};
 use crate::client::{self, Client};
-use crate::context::{Context, now_ms};
+use crate::clock::now_ms;
+use crate::context::Context;
 use crate::lease::PageEnd;
 use crate::record::Record;
 use crate::sequence::Sequence;
@@ -186,9 +187,14 @@ impl<'a> ShardReader<'a> {
         let outcome = self.fetch(limit).await;
         let has_position = self.position != Sequence::default();
         let is_trimmed = |error: &client::Error| error.is("TrimmedDataAccessException");
+        // The service accepts a signature only if this machine's clock is about right.
+        let is_accepted =
+            (outcome.as_ref().err()).is_none_or(|it| is_trimmed(it) || it.is_not_found());
         let mut page = match (outcome, &mut self.estimate) {
             // A service may skip expired records without a word.
-            (_, Some(estimate)) if estimate.has_expired(now_ms()) => return Err(Error::Expired),
+            (_, Some(estimate)) if is_accepted && estimate.has_expired(now_ms()) => {
+                return Err(Error::Expired);
+            }
             // Without a position, only records that are skipped anyway can have expired.
             (Err(error), Some(estimate)) if is_trimmed(&error) && !has_position => {
                 estimate.skipped = None;

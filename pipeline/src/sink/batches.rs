@@ -16,7 +16,8 @@ use kv_probes::causes::describe;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::context::{Context, now_ms};
+use crate::clock::now_ms;
+use crate::context::Context;
 use crate::dead_letters::Letter;
 use crate::lease::{Interruption, Lease};
 use crate::problems::{Problem, Problems};

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::batches::{BatchSink, Failure, Limits};
 use super::connection::Connection;
-use crate::context::now_ms;
+use crate::clock::now_ms;
 use crate::record::Record;
 use crate::secret::Secret;
 use crate::tls;

@@ -14,7 +14,7 @@ use sha2::Sha256;
 use super::batches::{BatchSink, Failure, Limits};
 use super::connection::Connection;
 use super::event::{self, FAILURES};
-use crate::context::now_ms;
+use crate::clock::now_ms;
 use crate::record::Record;
 use crate::secret::Secret;
 use crate::tls;

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::context::now_ms;
+use crate::clock;
 use crate::sink::Failure;
 
 /// How long an invocation waits while no handler is running.
@@ -134,7 +134,7 @@ impl Pool {
         let (waiting, id) = (handler.waiting.take()?, uuid::Uuid::new_v4().to_string());
         let invocation = Invocation {
             id: id.clone(),
-            deadline_ms: now_ms() + self.time_limit.as_millis() as u64,
+            deadline_ms: clock::local_ms() + self.time_limit.as_millis() as u64,
             event: event.clone(),
         };
         waiting.send(invocation).ok()?;

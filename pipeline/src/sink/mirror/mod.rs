@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 pub use table::{check_identity, check_writable};
 
 use super::batches::{self, BatchSink, Experience, Failure, Limits};
-use crate::context::{Context, now_ms};
+use crate::clock::now_ms;
+use crate::context::Context;
 use crate::description::Description;
 use crate::lease::{Interruption, Lease};
 use crate::plain_json;

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::{Change, FENCE_SECONDS, Fence};
 use crate::client::scan::Segment;
-use crate::context::{Context, Side, now_ms};
+use crate::clock::now_ms;
+use crate::context::{Context, Side};
 use crate::description::{Description, describe_key};
 use crate::problems::Problem;
 use crate::sink::Failure;
