@@ -78,7 +78,7 @@ pub fn run(options: Options) -> Outcome {
             operator_requests: Vec::new(),
             ..growth::plan()
         };
-        let mut world = World::with_plan(options, plan);
+        let mut world = World::with_plan(options, plan).with_clock_steps();
         (world.measure(work, contention), world)
     };
     let ((full_us, _), (shared_us, mut world)) = (measure(100), measure(percent));

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use kv_core::api::{Consistency, Get, Operation};
 use kv_core::meta::MetaState;
-use kv_core::store::{Batch, ColumnFamily, KeyRange, Reader as _, Store as _};
+use kv_core::store::{Batch, ColumnFamily, Reader as _, Store as _};
 
 use crate::lasting::Requests;
 use crate::schedule::Plan;
@@ -48,8 +48,8 @@ pub fn run(options: Options) -> Outcome {
         scrub_interval_ms: 2_000,
         ..plan(3)
     };
-    let mut world = World::with_plan(options, plan);
-    (world.requests, world.survives_bad_blocks) = (Some(Requests::default()), true);
+    let mut world = World::with_plan(options, plan).with_clock_steps();
+    (world.requests, world.expects_findings) = (Some(Requests::default()), true);
     let result = world.corrupt_and_check(corruption);
     world.check(result.map_err(|why| format!("{corruption:?}: {why}")));
     world.outcome()
@@ -115,13 +115,7 @@ impl World {
     }
 
     fn spoil(&mut self, node: u64, row: Bytes) {
-        let disk = &mut self.node(node).disk;
-        disk.is_corrupt = true;
-        disk.store.corrupt(KeyRange {
-            column_family: ColumnFamily::Data,
-            end: [&row, &[0][..]].concat().into(),
-            start: row,
-        });
+        self.node(node).disk.break_pair(ColumnFamily::Data, row);
     }
 
     /// Changes a row behind the engine's checksums, as faulty memory does.

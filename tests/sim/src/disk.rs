@@ -16,6 +16,7 @@ use super::random::Random;
 
 /// The retry interval on a full disk, in µs.
 pub const RETRY_US: u64 = 100_000;
+const SECTOR_PAIRS_MAX: u64 = 16;
 
 /// An append that waits for its sync.
 #[derive(Debug)]
@@ -107,6 +108,8 @@ pub struct Disk {
     pub slow_reads: Vec<(u64, u64)>,
     /// Whether a block of the engine is corrupt.
     pub is_corrupt: bool,
+    /// The error of the read that has found it, as in the file `DAMAGED`.
+    pub damage: Option<String>,
     is_full: bool,
     /// Whether a sync is in progress or a retry is scheduled.
     is_busy: bool,
@@ -127,6 +130,7 @@ impl Default for Disk {
             compactions: Compactions::default(),
             slow_reads: Vec::new(),
             is_corrupt: false,
+            damage: None,
             is_full: false,
             is_busy: false,
             waiting: VecDeque::new(),
@@ -201,9 +205,9 @@ impl Disk {
         }
     }
 
-    /// Corrupts one key-value pair of the engine: the one at index `choice` modulo the number of
-    /// pairs.
-    pub fn corrupt_block(&mut self, choice: u64) -> Result<()> {
+    /// Makes a few adjacent key-value pairs of the engine unreadable. The first is the one at index
+    /// `choice` modulo the number of pairs.
+    pub fn break_sector(&mut self, choice: u64) -> Result<()> {
         let mut keys = Vec::new();
         for column_family in ColumnFamily::ALL {
             let all = KeyRange {
@@ -217,17 +221,21 @@ impl Disk {
             })?;
         }
         let at = choice % keys.len().max(1) as u64;
-        let Some((column_family, start)) = keys.into_iter().nth(at as usize) else {
-            return Ok(());
-        };
-        let end = [&start, &[0][..]].concat().into();
+        let pairs = 1 + (choice >> 32) % SECTOR_PAIRS_MAX;
+        for (column_family, key) in keys.into_iter().skip(at as usize).take(pairs as usize) {
+            self.break_pair(column_family, key);
+        }
+        Ok(())
+    }
+
+    /// Makes one key-value pair of the engine unreadable.
+    pub fn break_pair(&mut self, column_family: ColumnFamily, key: Bytes) {
         self.store.corrupt(KeyRange {
             column_family,
-            start,
-            end,
+            end: [&key, &[0][..]].concat().into(),
+            start: key,
         });
         self.is_corrupt = true;
-        Ok(())
     }
 
     pub fn is_full(&self) -> bool {

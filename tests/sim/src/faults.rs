@@ -7,12 +7,24 @@ use kv_core::reactor::Input;
 
 use super::network::NetworkConditions;
 use super::node::{Process, REACTORS};
-use super::schedule::Fault;
+use super::schedule::{Fault, add_clock_steps};
 use super::world::{Event, World};
 
 impl World {
+    /// Adds the usual steps of the clocks to a world with a plan of its own. They must change no
+    /// result and no speed.
+    pub(super) fn with_clock_steps(mut self) -> World {
+        let mut faults = Vec::new();
+        add_clock_steps(self.seed, self.plan.nodes, &mut faults);
+        for (at, fault) in faults {
+            self.push(at, Event::Fault(fault));
+        }
+        self
+    }
+
     pub(super) fn inject(&mut self, fault: Fault) {
-        if self.healed && !matches!(fault, Fault::Gossip { .. }) {
+        // These faults must not disturb even a healthy cluster.
+        if self.healed && !matches!(fault, Fault::Gossip { .. } | Fault::WallClockOffset { .. }) {
             return;
         }
         self.trace
@@ -35,9 +47,9 @@ impl World {
                 node.flipped |= node.disk.log.flip(choice);
             }
             // Before the first commit, this disk may hold the only replica of the metadata.
-            Fault::CorruptBlock { .. } if self.nodes.iter().all(|n| n.view.revision() <= 1) => {}
-            Fault::CorruptBlock { node, choice } => {
-                let done = self.node(node).disk.corrupt_block(choice);
+            Fault::BreakSector { .. } if self.nodes.iter().all(|n| n.view.revision() <= 1) => {}
+            Fault::BreakSector { node, choice } => {
+                let done = self.node(node).disk.break_sector(choice);
                 self.check(done.map_err(|error| error.to_string()));
             }
             Fault::Suspend { node } => self.suspend(node),

@@ -153,7 +153,7 @@ pub fn run(options: Options) -> Outcome {
             ..plan(nodes)
         },
     };
-    let mut world = World::with_plan(options, plan);
+    let mut world = World::with_plan(options, plan).with_clock_steps();
     world.requests = Some(Requests::default());
     let result = world.endure(impairment, prelude, (seed / kinds).is_multiple_of(2));
     world.check(

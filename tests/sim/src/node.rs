@@ -196,6 +196,9 @@ impl Node {
             peers,
             self.probation_us,
         ));
+        if let Some(detail) = &self.disk.damage {
+            self.health.on_damage(detail);
+        }
         for reactor in 0..REACTORS {
             let config = Config {
                 node: NodeId(self.id),

@@ -32,7 +32,7 @@ pub fn run(options: Options) -> Outcome {
         flush_log_bytes: FLUSH_LOG_BYTES,
         ..plan(3)
     };
-    let mut world = World::with_plan(options, plan);
+    let mut world = World::with_plan(options, plan).with_clock_steps();
     world.requests = Some(Requests::default());
     let result = world.overload(victim);
     world.check(result);

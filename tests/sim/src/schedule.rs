@@ -56,9 +56,9 @@ pub enum Fault {
         node: u64,
         choice: u64,
     },
-    /// A block of the engine becomes corrupt. The node runs until it reads the block, and then
-    /// never returns.
-    CorruptBlock {
+    /// A sector of the engine becomes unreadable, which the core cannot tell from a corrupt block.
+    /// The node serves around it, and is lost when the faults end.
+    BreakSector {
         node: u64,
         choice: u64,
     },
@@ -295,7 +295,7 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         let node = 1 + more.below(nodes);
         let choice = more.next_u64();
         let at = more.between(BOOTSTRAPPED_US, FAULTS_END_US - SECOND);
-        faults.push((at, Fault::CorruptBlock { node, choice }));
+        faults.push((at, Fault::BreakSector { node, choice }));
     }
     if ahead_ms > 0 {
         faults.extend(correct_clocks(nodes, &mut more));
@@ -417,7 +417,7 @@ fn add_copies(seed: u64, nodes: u64, faults: &mut Vec<(u64, Fault)>) {
 
 /// Sets the wall clocks of one, some or all nodes a day ahead for a few seconds. It uses a separate
 /// generator.
-fn add_clock_steps(seed: u64, nodes: u64, faults: &mut Vec<(u64, Fault)>) {
+pub(crate) fn add_clock_steps(seed: u64, nodes: u64, faults: &mut Vec<(u64, Fault)>) {
     let mut random = Random::new(seed ^ 0x73_7465_7073);
     let stepped = [0, 1, nodes / 2 + 1, nodes][random.below(4) as usize];
     let (first, at) = (

@@ -2,7 +2,8 @@
 //! them once and return what a full sort returns.
 //!
 //! The first searches run in a quiet cluster, where pages must stay in their gateway's zone. During
-//! the others, partitions split and move between pages.
+//! the others, partitions split and move between pages. With an even seed, one replica of an entry
+//! is then in a sector that cannot be read.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,6 +14,7 @@ use kv_core::api::{Action, Operation, Page, PageResponse};
 use kv_core::meta::records::TableState;
 use kv_core::meta::wire::{BeginSplit, Change, NodeChange, NodeEvent};
 use kv_core::reactor::Counts;
+use kv_core::store::ColumnFamily;
 use kv_model::encoding::item;
 use kv_model::value::{AttributeValue, Item};
 use kv_model::vector::{Distance, Scorer, pack};
@@ -58,7 +60,7 @@ impl Index {
 
 /// Runs one seed.
 pub fn run(options: Options) -> Outcome {
-    let mut world = World::with_plan(options, plan(NODES));
+    let mut world = World::with_plan(options, plan(NODES)).with_clock_steps();
     let result = world.run_searches();
     world.check(result);
     world.outcome()
@@ -80,6 +82,14 @@ impl World {
         }
         let mut splits_met = 0;
         for number in 0..DISTURBED_SEARCHES {
+            if number == 1 && self.seed.is_multiple_of(2) {
+                let rows: Vec<&Bytes> = index.entries.keys().collect();
+                let row = rows[self.random.below(ENTRIES as u64) as usize].clone();
+                let route = self.nodes[0].view.route(&row);
+                let leader = route.and_then(|it| it.read_delegate.leader());
+                let node = self.node(leader.map_or(1, |node| node.0));
+                node.disk.break_pair(ColumnFamily::Data, row);
+            }
             if number == DISTURBED_SEARCHES / 2 {
                 let drain = NodeChange {
                     node: DRAINED,

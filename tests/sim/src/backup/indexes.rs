@@ -40,7 +40,7 @@ impl World {
         let mut batch = Batch::default();
         let row = [&keyspace.to_be_bytes(), &key[..]].concat();
         batch.delete(ColumnFamily::Data, row);
-        self.survives_bad_blocks = true;
+        self.expects_findings = true;
         for node in &mut self.nodes {
             node.disk.is_corrupt = true;
             node.disk.store.write(&batch).map_err(|it| it.to_string())?;

@@ -50,7 +50,7 @@ pub fn run(options: Options, work: Work) -> Outcome {
             ..traffic::plan(if work == Work::Handoff { 5 } else { 3 })
         };
         let mut run = Run {
-            world: World::with_plan(options, plan),
+            world: World::with_plan(options, plan).with_clock_steps(),
             neighbor: None,
             work,
             busy: Vec::new(),

@@ -46,11 +46,7 @@ impl World {
             if let Some((_, damage)) = state.damaged_nodes().find(|it| !is_corrupt(it.0.id)) {
                 return Err(format!("false alarm: {damage:?}"));
             }
-            if let Some(finding) = state
-                .findings()
-                .next()
-                .filter(|_| !self.survives_bad_blocks)
-            {
+            if let Some(finding) = state.findings().next().filter(|_| !self.expects_findings) {
                 return Err(format!("false alarm: {finding:?}"));
             }
         }

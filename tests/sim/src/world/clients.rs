@@ -225,6 +225,15 @@ impl World {
             let ended = self.workload.on_local_read(token, payload, self.sequence);
             return self.ended(open.client, ended);
         }
+        self.read_through_reactor(node, token);
+    }
+
+    /// Sends a read that a front end could not complete.
+    pub(super) fn read_through_reactor(&mut self, node: u64, token: u64) {
+        let Some(open) = self.workload.open.get(&token).cloned() else {
+            return;
+        };
+        let view = self.node(node).view.clone();
         match view.state.table_named(ACCOUNT, TABLE).map(|t| t.id) {
             Some(table) => self.request(token, &open, table),
             None => self.fail(format!("node {node} no longer knows the table")),

@@ -75,7 +75,8 @@ impl World {
             return Ok(());
         };
         let durable = durable_index(&node.disk.store, group, ReplicaId(state.replica));
-        if durable < Some(state.applied_index) {
+        // The state itself may be in a sector that cannot be read.
+        if durable < Some(state.applied_index) && !node.disk.is_corrupt {
             return Err(format!(
                 "node {id} confirms the install of {group} at index {}, but {durable:?} is durable",
                 state.applied_index

@@ -105,10 +105,7 @@ impl World {
     /// Stops a node after a storage error. If the engine is corrupt, the node never restarts.
     pub(crate) fn stop_on_error(&mut self, id: u64, error: &Error) {
         match error {
-            Error::Corrupt { .. } if self.node(id).disk.is_corrupt => {
-                self.lose_disk(id);
-                self.counts.corrupt_blocks_detected += 1;
-            }
+            Error::Corrupt { .. } if self.node(id).disk.is_corrupt => self.lose_disk(id),
             // A disk that is merely full or corrupt never returns this error.
             Error::Failed(why) => self.fail(format!("node {id}: {why}")),
             _ => self.crash(id),
@@ -117,9 +114,12 @@ impl World {
 
     /// Returns whether a node continues after a failed read, which makes it damaged.
     pub(crate) fn survives(&mut self, id: u64, error: &Error) -> bool {
-        let survives = self.survives_bad_blocks && matches!(error, Error::Corrupt { .. });
+        let node = self.node(id);
+        let survives = node.disk.is_corrupt && matches!(error, Error::Corrupt { .. });
         if survives {
-            self.node(id).health.on_damage(&error.to_string());
+            node.health.on_damage(&error.to_string());
+            let is_new = node.disk.damage.replace(error.to_string()).is_none();
+            self.counts.corrupt_blocks_detected += u64::from(is_new);
         }
         survives
     }

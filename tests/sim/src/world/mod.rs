@@ -202,8 +202,8 @@ pub struct World {
     pub(super) traffic: Option<crate::traffic::Traffic>,
     /// Set in the scenario of lasting faults.
     pub(super) requests: Option<crate::lasting::Requests>,
-    /// A node that reads a bad block keeps running. Otherwise its engine counts as lost.
-    pub(crate) survives_bad_blocks: bool,
+    /// The scenario has made the replicas or an index differ.
+    pub(crate) expects_findings: bool,
     next_uuid: u64,
     /// The times of the last successful write and strong read, by partition.
     progress: Vec<(u64, u64)>,
@@ -218,7 +218,7 @@ impl World {
 
     /// Creates a world for the growth scenario.
     pub fn growing(options: Options) -> World {
-        World::with_plan(options, growth::plan())
+        World::with_plan(options, growth::plan()).with_clock_steps()
     }
 
     pub(super) fn with_plan(options: Options, plan: Plan) -> World {
@@ -227,7 +227,7 @@ impl World {
 
     /// Creates a world in which three nodes become six.
     pub fn scaling_out(options: Options) -> World {
-        World::planned(options, scale_out::plan(), Random::new(options.seed))
+        World::planned(options, scale_out::plan(), Random::new(options.seed)).with_clock_steps()
     }
 
     /// Creates a world with the faults of [`World::new`] that also builds indexes.
@@ -302,7 +302,7 @@ impl World {
             port: None,
             traffic: None,
             requests: None,
-            survives_bad_blocks: false,
+            expects_findings: false,
             next_uuid: 0,
             progress: vec![(0, 0); PARTITIONS as usize],
         };
@@ -592,6 +592,9 @@ impl World {
                 }
                 let found = match self.node(node).disk.store.get(ColumnFamily::Data, &row) {
                     Ok(found) => found,
+                    Err(error) if self.survives(node, &error) => {
+                        return self.read_through_reactor(node, token);
+                    }
                     Err(error) => return self.stop_on_error(node, &error),
                 };
                 let after = self.pause();

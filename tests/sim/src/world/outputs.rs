@@ -240,6 +240,9 @@ impl World {
                     );
                 }
                 Ok(None) => Ok(()),
+                Err(error) if self.survives(id, &error) => {
+                    return self.deliver(id, reactor, Input::CorruptSnapshot(transfer));
+                }
                 Err(error) => Err(error),
             },
             Output::CloseSnapshot(transfer) => {
