@@ -12,15 +12,22 @@ from harness.backups import in_order, put_all, scan
 from harness.binaries import system
 from harness.client import ApiError, RawClient, create_table
 from harness.faults import Faults
+from harness.process import is_alive
 from harness.wait import eventually
 from test_backups import try_command
-from test_corruption import cluster_with_bad_blocks, items, stop_cleanly, wait_until_replaced
+from test_corruption import cluster_with_bad_blocks, items, locate, stop_cleanly, wait_until_replaced
 from test_disks import flip_bit
 from test_exit_statuses import run_node
 
 pytestmark = pytest.mark.part("recovery")
 
 TABLE = "rides"
+DELETES_VOLUMES = "  storage: {policy: Delete}\n"
+
+
+def serves(url):
+    with contextlib.closing(RawClient(url)) as client, contextlib.suppress(ApiError, OSError):
+        return client.call("DescribeTable", TableName=TABLE)
 
 
 @pytest.mark.part("test")
@@ -68,11 +75,14 @@ def test_two_nodes_survive_a_flipped_bit_in_an_applied_log_record(cluster, part,
 
 #: The kinds of file in a data directory, with the numbers in their names replaced.
 KINDS = {
-    *("LOCK", "identity", "ballast"),
+    *("LOCK", "identity", "ballast", "disk_errors"),
     *(f"engine/{name}" for name in ("CURRENT", "FLUSHED", "IDENTITY", "LOCK", "LOG", "LOG.old.N", "MANIFEST-N", "N.log", "N.sst", "OPTIONS-N")),
     *(f"log/{name}" for name in ("LOCK", "N.raftlog", "N.rewrite", "spare.N", "synced")),
     *(f"log/checkpoint/{name}" for name in ("LOCK", "N.raftlog", "N.rewrite", "synced")),
 }
+#: Work that a crash has interrupted, and a log that was set aside.
+LEFTOVERS = ("staging/7/0.sst", "scratch/7", "log.damaged/7.raftlog")
+KINDS |= {re.sub(r"\d+", "N", path) for path in LEFTOVERS}
 #: The node must notice each fault in these.
 VITAL = {"identity", "engine/CURRENT", "engine/MANIFEST-N", "engine/N.sst", "log/N.raftlog"}
 FAULTS = ("flip", "cut", "delete", "unreadable")
@@ -112,6 +122,9 @@ def test_damage_to_any_file_is_harmless_or_gets_the_node_replaced(cluster, tmp_p
         stop_cleanly(rides)
     rides.kill_all()
     data.rename(original)
+    for path in (original / path for path in LEFTOVERS):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(next(original.glob("engine/*.sst")), path)
     files = largest_of_each_kind(original)
     assert VITAL <= set(files) <= KINDS, files
 
@@ -124,14 +137,8 @@ def test_damage_to_any_file_is_harmless_or_gets_the_node_replaced(cluster, tmp_p
         inflict(faults, name, largest_of_each_kind(data)[kind], fault)
         tables = {path.name for path in data.glob("engine/*.sst")}
         rides.start(wait=False)
-        client = RawClient(rides.url(name))
-
-        def has_settled():
-            with contextlib.suppress(ApiError, OSError):
-                return exits() or client.call("DescribeTable", TableName=TABLE)
-
         try:
-            eventually(f"the node serves or exits with a damaged {kind}", has_settled, every=0.05)
+            eventually(f"the node serves or exits with a damaged {kind}", lambda: exits() or serves(rides.url(name)), every=0.05)
             if exits():
                 assert set(exits()) == {"65"}, (kind, rides.operator.output())
                 assert tables <= {path.name for path in data.glob("engine/*.sst")}, "the node has deleted its data"
@@ -145,7 +152,6 @@ def test_damage_to_any_file_is_harmless_or_gets_the_node_replaced(cluster, tmp_p
                 assert scan(rides.client(retries=10), TABLE) == written, kind
             return "damaged" if status else "harmless"
         finally:
-            client.close()
             rides.kill_all()
             faults.heal()
 
@@ -154,12 +160,64 @@ def test_damage_to_any_file_is_harmless_or_gets_the_node_replaced(cluster, tmp_p
     outcomes = {kind: outcome(kind) for kind in sorted(kinds)}
     log_result(f"{fault} after a {stop} stop: { {kind: it for kind, it in outcomes.items() if it != 'harmless'} }")
     assert all(outcomes[kind] != "harmless" for kind in VITAL & kinds), outcomes
+    assert all(outcome == "harmless" for kind, outcome in outcomes.items() if not kind.startswith(("identity", "engine/", "log/"))), outcomes
     assert stop == "crash" or "retired" not in outcomes.values(), outcomes
+
+
+@pytest.mark.parametrize("marker", ["retired", "engine/DAMAGED"])
+def test_damage_to_the_record_of_earlier_damage_does_not_clear_it(cluster, tmp_path, marker):
+    """A node whose record is deleted finds the cause again."""
+    name = "rides-1"
+    rides, written = cluster_with_bad_blocks(cluster, [], "  replicationFactor: 1\n", nodes=1)
+    data, original, faults = rides.node_dir(name) / "data", tmp_path / "original", Faults(rides)
+    data.rename(original)
+    (original / marker).write_text("the damage that an earlier run has found")
+    for fault in FAULTS:
+        shutil.rmtree(data, ignore_errors=True)
+        system("cp", "-a", "--sparse=always", original, data)
+        # In the other cases, only the record tells of the damage.
+        if fault == "delete" and marker == "retired":
+            inflict(faults, name, max(data.glob("engine/MANIFEST-*")), "flip")
+        elif fault == "delete":
+            flip_bit(*locate(rides, name, written[0]))
+        inflict(faults, name, data / marker, fault)
+        rides.start(wait=marker != "retired")
+        if marker == "retired":
+            assert "exit status: 65" in rides.operator.wait_for_line(f"{name} terminated", 60), fault
+        else:
+            if fault == "delete":
+                try_command(rides, "verify")
+            assert name in rides.wait_for_condition("DataInconsistent", "True", "NodesDamaged"), fault
+        assert (data / marker).exists(), fault
+        rides.kill_all()
+        faults.heal()
+
+
+def test_a_node_whose_disk_fails_again_and_again_is_replaced(cluster):
+    """The node returns each time, so it is never down for `spec.repair.after`."""
+    name, rides = "rides-2", cluster()
+    rides.write(f"spec:\n  nodes: 3\n{DELETES_VOLUMES}")
+    faults, written = Faults(rides), items(3)
+    rides.start()
+    create_table(rides.client(), TABLE)
+    for item in written:
+        eventually(f"{name} serves", lambda: serves(rides.url(name)), 90)
+        assert rides.condition("DataInconsistent")[0] != "True"
+        pid = rides.pid(name)
+        faults.fail_syncs(name)
+        put_all(rides.client("rides-1", retries=10), TABLE, [item])
+        eventually(f"{name} exits", lambda pid=pid: not is_alive(pid), 60)
+        faults.heal()
+    assert "3 times in a row" in rides.wait_for_condition("DataInconsistent", "True", "NodesDamaged")
+    assert set(re.findall(r"terminated: (?:exit status: )?(\w+)", rides.operator.output())) == {"74"}
+    names = wait_until_replaced(rides, [name])
+    assert scan(rides.client(names[-1]), TABLE) == written
+    eventually("the files are kept", lambda: any(rides.dir.glob(f"retired/*/{name}/data/engine")))
 
 
 @pytest.mark.parametrize("lost", ["engine/CURRENT", "log"])
 def test_a_node_that_has_lost_a_store_is_replaced_and_its_files_are_kept(cluster, tmp_path, lost):
-    rides, written = cluster_with_bad_blocks(cluster, [])
+    rides, written = cluster_with_bad_blocks(cluster, [], DELETES_VOLUMES)
     data = rides.node_dir("rides-2") / "data"
     tables = {path.name for path in data.glob("engine/*.sst")}
     shutil.move(data / lost, tmp_path / "aside")

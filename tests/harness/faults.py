@@ -24,7 +24,7 @@ from .process import STARTED
 #: The offsets of the entries in a node's fault file. See `faulty_disk.c`.
 SYNCS, READS, COMPACTIONS, BAD_INODE, BAD_OFFSET = 0, 16, 32, 48, 56
 NUMBER = struct.Struct("q")
-STALLED = -1
+STALLED, FAILING = -1, -2
 
 
 class Faults:
@@ -37,7 +37,7 @@ class Faults:
         self.cluster, self.namespace, self.network = cluster, namespace, network
         self.folder = cluster.root / "faults"
         (self.folder / "disks").mkdir(parents=True)
-        self.frozen, self.starvers, self.healed = set(), [], threading.Event()
+        self.frozen, self.starvers, self.broken_files, self.healed = set(), [], [], threading.Event()
         disk = shim.build(self.folder, "disk", shim.FAULTY_DISK)
         source = shim.build(self.folder, "source", shim.SOURCE_ADDRESS)
         # The last argument of a node or a proxy is `<its directory>/node.json`.
@@ -47,7 +47,7 @@ name=${{directory##*/}}
 case $name in {CACHE}-*) kind=2 ;; *) kind=1 ;; esac
 export SOURCE_ADDRESS=127.{network}.$kind.${{name##*-}}
 export FAULT_FILE={self.folder}/disks/$name FAULT_DIRECTORY=$directory/data
-export LD_PRELOAD={disk}:{source}"""
+export LD_PRELOAD={disk}:{source}${{LD_PRELOAD:+:$LD_PRELOAD}}"""
         cluster.node_binary = shim.wrapper(self.folder, "kv-node", setup)
         STARTED.append(self)
 
@@ -60,6 +60,9 @@ export LD_PRELOAD={disk}:{source}"""
     def stall_syncs(self, name):
         self._set(name, SYNCS, STALLED)
 
+    def fail_syncs(self, name):
+        self._set(name, SYNCS, FAILING)
+
     def stall_reads(self, name):
         self._set(name, READS, STALLED)
 
@@ -69,12 +72,10 @@ export LD_PRELOAD={disk}:{source}"""
 
     def break_sector(self, name, path, offset):
         """Fails each read of this byte of a file with EIO. A node has one bad sector at a time."""
-        # A second link keeps another file from getting the inode once the node deletes this one.
-        inode = path.stat().st_ino
-        (self.folder / f"inode-{inode}").unlink(missing_ok=True)
-        os.link(path, self.folder / f"inode-{inode}")
+        # The open file keeps another one from getting the inode once the node deletes this one.
+        self.broken_files.append(os.open(path, os.O_RDONLY))
         self._set(name, BAD_OFFSET, offset)
-        self._set(name, BAD_INODE, inode)
+        self._set(name, BAD_INODE, path.stat().st_ino)
 
     def affected_calls(self, name, kind):
         """Returns how many `SYNCS`, `READS` or `COMPACTIONS` of a node have been delayed."""
@@ -155,6 +156,8 @@ export LD_PRELOAD={disk}:{source}"""
         for path in (self.folder / "disks").iterdir():
             for kind in (SYNCS, READS, COMPACTIONS, BAD_INODE):
                 self._set(path.name, kind, 0)
+        while self.broken_files:
+            os.close(self.broken_files.pop())
         self.healed.set()
         while self.starvers:
             self.starvers.pop().join()

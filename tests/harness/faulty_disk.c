@@ -1,5 +1,5 @@
 /* Delays the syncs, reads and compactions below $FAULT_DIRECTORY, as $FAULT_FILE prescribes,
-   and fails the reads of a bad sector.
+   and fails syncs or the reads of a bad sector.
    The file is mapped into memory, so a change applies at once and a healthy disk costs nothing.
    The process tests and the benchmarks load this library with LD_PRELOAD. */
 #define _GNU_SOURCE
@@ -19,7 +19,9 @@
 #include <unistd.h>
 
 enum { SYNCS, READS, COMPACTIONS, KINDS };
-/* A negative delay stalls the calls. `calls` counts those that were delayed or stalled. */
+/* Special values of a delay. Only syncs can fail. */
+enum { STALLED = -1, FAILING = -2 };
+/* `calls` counts the calls that were affected. */
 static struct fault { int64_t delay_ms, calls; } *faults;
 /* Follows the faults in the file. Reads of this byte of this inode fail with EIO. */
 static volatile struct sector { int64_t inode, offset; } *bad;
@@ -59,7 +61,7 @@ static void delay(int kind, int fd) {
     __atomic_add_fetch(&faults[kind].calls, 1, __ATOMIC_RELAXED);
     for (int64_t begin = now_ms();;) {
       int64_t ms = __atomic_load_n(&faults[kind].delay_ms, __ATOMIC_RELAXED);
-      int64_t left = ms < 0 ? INT64_MAX : begin + ms - now_ms();
+      int64_t left = ms == STALLED ? INT64_MAX : begin + ms - now_ms();
       if (left <= 0) break;
       usleep(1000 * (left < 20 ? left : 20));
     }
@@ -75,6 +77,10 @@ static int is_unreadable(int fd, int64_t at, int64_t n) {
   return is_affected(READS, fd) && at <= bad->offset && bad->offset < at + n;
 }
 
+static int fails_to_sync(int fd) {
+  return faults && __atomic_load_n(&faults[SYNCS].delay_ms, __ATOMIC_RELAXED) == FAILING && is_affected(SYNCS, fd);
+}
+
 #define FAULTY(kind, type, name, parameters, arguments, fails) \
   type name parameters {                                       \
     static type(*real) parameters;                             \
@@ -84,8 +90,8 @@ static int is_unreadable(int fd, int64_t at, int64_t n) {
     return real arguments;                                     \
   }
 #define DELAYED(kind, type, name, parameters, arguments) FAULTY(kind, type, name, parameters, arguments, 0)
-DELAYED(SYNCS, int, fsync, (int fd), (fd))
-DELAYED(SYNCS, int, fdatasync, (int fd), (fd))
+FAULTY(SYNCS, int, fsync, (int fd), (fd), fails_to_sync(fd))
+FAULTY(SYNCS, int, fdatasync, (int fd), (fd), fails_to_sync(fd))
 DELAYED(COMPACTIONS, ssize_t, write, (int fd, const void *from, size_t n), (fd, from, n))
 DELAYED(READS, ssize_t, readv, (int fd, const struct iovec *to, int n), (fd, to, n))
 FAULTY(READS, ssize_t, read, (int fd, void *to, size_t n), (fd, to, n), is_unreadable(fd, -1, n))

@@ -258,6 +258,11 @@ impl Monitor {
         self.damage.get_or_init(|| detail.into());
     }
 
+    /// Returns the damage at once. The [assessment](Self::assessment) has it after the next tick.
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.get().map(|detail| &**detail)
+    }
+
     pub fn on_probe(&self, from: NodeId, probe: Probe, now_us: u64) {
         self.links.lock().on_probe(from, probe, &self.clock, now_us);
     }

@@ -504,11 +504,11 @@ mod tests {
 
     fn register(state: &mut MetaState, node: u64, incarnation: u64, version_max: u32) -> Outcome {
         let start = Register {
-            replicas_max: 0,
             node,
             incarnation,
             nonce: incarnation,
             version_max,
+            ..Register::default()
         };
         apply(state, Change::Register(start))
     }

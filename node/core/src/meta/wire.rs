@@ -101,7 +101,7 @@ pub struct ReserveNode {
 }
 
 /// Registers a start of a node. The node must do this before it votes.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Register {
     #[prost(uint64, tag = "1")]
     pub node: u64,
@@ -115,6 +115,9 @@ pub struct Register {
     /// The node's limit on partition replicas. 0 means no limit.
     #[prost(uint32, tag = "60")]
     pub replicas_max: u32,
+    /// The damage that the node knows of at its start. It may not live until its first report.
+    #[prost(string, tag = "91")]
+    pub damage: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

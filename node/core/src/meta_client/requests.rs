@@ -240,6 +240,7 @@ impl MetadataClient {
                     nonce,
                     version_max: NEWEST,
                     replicas_max: cx.config.replicas_max,
+                    damage: cx.config.health.damage().unwrap_or_default().to_owned(),
                 }),
                 deadline,
             );

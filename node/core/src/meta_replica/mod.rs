@@ -266,6 +266,11 @@ impl Metadata {
             };
             return sends.push((to, PeerMessage::MetaResponse(reply)));
         }
+        if let Some(Change::Register(start)) = &mut request.change
+            && !start.damage.is_empty()
+        {
+            self.on_damage(group, start.node, &std::mem::take(&mut start.damage), now);
+        }
         if let Some(Change::AcquireRestartLock(acquire)) = &mut request.change {
             acquire.now_ms = now.wall_ms;
             if let Err(why) = self.check_restart_lock(acquire, now) {

@@ -24,6 +24,7 @@ use crate::config::NodeConfig;
 use crate::exit::ExitStatus;
 use crate::region_transport::Network;
 use crate::runtime::{self, Hooks, Prepared};
+use crate::storage::disk_errors;
 use crate::transport::{self, TlsFiles, Transport};
 
 const REACTORS_MAX: usize = 64;
@@ -76,6 +77,9 @@ impl Node {
             space,
             ..
         } = disk;
+        if let Some(detail) = disk_errors::begin(dir.path()) {
+            prepared.mailboxes().health.on_damage(&detail);
+        }
         let cluster_id = config.cluster_id.to_string();
         if !config.copied_from.is_empty() {
             let seeds = config.seeds.iter();

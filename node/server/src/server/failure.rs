@@ -98,6 +98,9 @@ pub(super) fn mark_retired(dir: &Path, failure: &Failure) -> std::io::Result<()>
 /// Terminates the process. The node's guarantees may no longer hold, and other threads could keep
 /// acknowledging requests.
 pub(super) fn terminate(failure: &Failure) -> ! {
+    if failure.status == ExitStatus::Io {
+        crate::storage::disk_errors::record();
+    }
     log_exit(format_args!("{failure}. {}", failure.status.advice()));
     failure.status.end_process()
 }

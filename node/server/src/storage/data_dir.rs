@@ -10,6 +10,7 @@
 //!   log.damaged/  the files of a log that was replaced by its checkpoint
 //!   scratch/   temporary files of restores and exports; emptied at each start
 //!   ballast    reserved space that is released when the disk is full
+//!   disk_errors  how many runs in a row a disk error has ended (disk_errors.rs)
 //!   retired    why this node must never rejoin; exists only if the directory was found to be
 //!              corrupt or an outdated copy
 //! ```

@@ -2,6 +2,7 @@
 //! invariants, and `docs/reference/formats.md` the formats.
 //!
 //! - [`data_dir`]: the data directory and its lock.
+//! - [`disk_errors`]: the count of the runs that a disk error has ended.
 //! - [`identity`]: the file that records which node owns the directory.
 //! - [`log`]: the Raft logs, in raft-engine (`log/`).
 //! - [`rocks`]: the storage engine, RocksDB (`engine/` and `staging/`).
@@ -11,6 +12,7 @@
 
 pub mod buffers;
 pub mod data_dir;
+pub mod disk_errors;
 pub mod log;
 pub mod memory_dir;
 pub mod rocks;

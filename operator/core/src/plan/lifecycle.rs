@@ -193,8 +193,10 @@ impl<'a> PlanContext<'a> {
                 Phase::Unknown => continue,
                 Phase::Terminating => {}
                 Phase::Absent => {
-                    // A damaged node may have been right, and the majority wrong.
-                    let deletes_disk = self.input.cluster.deletes_disks && member.damaged_ms == 0;
+                    // A salvage may need the volume: a damaged node may have been right, and a
+                    // failed node has never handed over its replicas.
+                    let is_drained = member.damaged_ms == 0 && !member.failed;
+                    let deletes_disk = self.input.cluster.deletes_disks && is_drained;
                     // A node that never registered has no data, but its volume may use up a quota.
                     let deletes_disk = deletes_disk || member.incarnation == 0;
                     plan.steps

@@ -265,7 +265,10 @@ fn fourth_with(operations: &OperationRequests, phase: Phase, change: fn(&mut Nod
         ..GetClusterResponse::default()
     });
     let Plan { steps, .. } = plan(&PlanInput {
-        cluster: &cluster(3),
+        cluster: &Cluster {
+            deletes_disks: true,
+            ..cluster(3)
+        },
         inventory: &inventory(Some(true), objects),
         view: &view,
         operations,
@@ -276,7 +279,7 @@ fn fourth_with(operations: &OperationRequests, phase: Phase, change: fn(&mut Nod
     let fourth = Some(NodeId(4));
     let of_fourth = |step: &Step| match step {
         Step::Platform(Action::Start { id, .. })
-        | Step::Platform(Action::Stop(id))
+        | Step::Platform(Action::Stop(id) | Action::Forget { id, .. })
         | Step::Remove(id) => Some(*id) == fourth,
         Step::Drain { id, lost, .. } => *lost && Some(*id) == fourth,
         _ => false,
@@ -318,6 +321,23 @@ fn stops_an_empty_node_before_removing_it() {
     assert_eq!(fourth(Phase::Absent, |_| {}), [Step::Remove(id)]);
     let lost = |node: &mut Node| node.failed = true;
     assert_eq!(fourth(Phase::Running, lost), [Step::Remove(id)]);
+}
+
+#[test]
+fn deletes_only_the_volume_of_a_healthy_node_that_was_drained() {
+    const REMOVED: i32 = MembershipState::Removed as i32;
+    let check = |deletes_disk: bool, change: fn(&mut Node)| {
+        let id = NodeId(4);
+        let forget = Step::Platform(Action::Forget { id, deletes_disk });
+        assert_eq!(fourth(Phase::Absent, change), [forget]);
+    };
+    check(true, |it| it.state = REMOVED);
+    check(false, |it| (it.state, it.failed) = (REMOVED, true));
+    check(false, |it| (it.state, it.damaged_ms) = (REMOVED, 1));
+    // This node has never started.
+    check(true, |it| {
+        (it.state, it.failed, it.incarnation) = (REMOVED, true, 0);
+    });
 }
 
 #[test]

@@ -6,10 +6,10 @@
 //!   no journal commit. When a file has no such blocks left, for example after a restart, the log
 //!   rotates to a spare file as soon as one is available.
 //! - Each sync records the offset that it reached in the [`WatermarkFile`].
-//! - A failed sync aborts the process. The kernel may have dropped the dirty pages, so a retry
+//! - A failed sync ends the process. The kernel may have dropped the dirty pages, so a retry
 //!   could falsely succeed (Rebello et al., "Can Applications Recover from fsync Failures?", ATC
 //!   2020).
-//! - Failing to remove a purged file also aborts the process. raft-engine no longer tracks the
+//! - Failing to remove a purged file also ends the process. raft-engine no longer tracks the
 //!   file, so the next purge would leave a gap after it.
 //! - raft-engine recognizes a full disk by the word "nospace" in an error. It then continues in the
 //!   next file, if that has space.
@@ -28,6 +28,9 @@ use super::record::FILE_HEADER_BYTES;
 use super::recycle::{RecyclePool, zero};
 use super::scan::parse_name;
 use super::synced::{FilePosition, Queue, WatermarkFile};
+use crate::exit::ExitStatus;
+use crate::storage::disk_errors;
+use crate::telemetry::log_exit;
 
 /// A spare file is prepared once the active file exceeds this size, so an idle node needs none.
 const SPARE_THRESHOLD_BYTES: u64 = 1 << 20;
@@ -107,9 +110,7 @@ impl FileSystem for LogFiles {
             self.synced.sync()
         });
         if let Err(error) = recorded.and_then(|()| self.spares.recycle(path.as_ref())) {
-            tracing::error!(%error, "cannot remove a purged log file; aborting, because further purges would leave a gap");
-            crate::telemetry::flush_log();
-            std::process::abort();
+            stop("cannot remove a purged log file", &error);
         }
         Ok(())
     }
@@ -153,9 +154,7 @@ impl Handle for LogFd {
     fn sync(&self) -> io::Result<()> {
         let end = self.end.load(Ordering::Acquire);
         if let Err(error) = self.file.sync_data() {
-            tracing::error!(%error, "log sync failed; aborting, because unsynced data may be lost");
-            crate::telemetry::flush_log();
-            std::process::abort();
+            stop("cannot sync the log", &error);
         }
         // The watermark is a lower bound, so it may lag if it cannot be written. It must not refer
         // to a file that has only a header: that file's directory entry may not be durable yet, and
@@ -268,4 +267,17 @@ fn no_space(error: io::Error) -> io::Error {
         }
         _ => error,
     }
+}
+
+/// Ends the process after an error from which the log cannot continue.
+fn stop(what: &str, error: &io::Error) -> ! {
+    let status = match ExitStatus::for_io_error(error) {
+        ExitStatus::DiskFull => ExitStatus::DiskFull,
+        _ => {
+            disk_errors::record();
+            ExitStatus::Io
+        }
+    };
+    log_exit(format_args!("{what}: {error}. {}", status.advice()));
+    status.end_process()
 }

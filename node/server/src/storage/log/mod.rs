@@ -19,7 +19,7 @@
 //! - The data of a synced append is present after the next recovery, unless the engine has flushed
 //!   it. Otherwise the recovery fails with [`Error::Corrupt`].
 //! - One sync covers the appends of all waiting threads.
-//! - A failed sync aborts the process.
+//! - A failed sync ends the process.
 //!
 //! Each replica is a raft-engine group that holds its entries and the keys `BASE` and `HARD_STATE`.
 //! Group 0 belongs to no replica. A purge rewrites a group's live data but not the record that

@@ -128,7 +128,7 @@ pub fn apply(repairs: &[Repair]) -> Result<()> {
 ///
 /// Records that a killed process never synced may be only in the page cache, and the node acts on
 /// them once they are recovered. They are rewritten first, because after a failed sync (which
-/// aborted the process) the kernel considers their pages clean. The directory is synced before
+/// ended the process) the kernel considers their pages clean. The directory is synced before
 /// anything else, so that the watermark never refers to a file that a power failure could lose.
 pub fn make_durable(dir: &Path, watermark_file: &WatermarkFile) -> io::Result<()> {
     sync_dir(dir)?;

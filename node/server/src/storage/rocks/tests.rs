@@ -307,6 +307,38 @@ fn open_finishes_committed_install() {
     }
 }
 
+/// The ranges of a committed install may be cleared already, so the engine must not open without
+/// the staged rows and hide that.
+#[test]
+fn a_damaged_file_of_a_committed_install_is_corruption() {
+    let faults: [fn(&Path, Vec<u8>); 3] = [
+        |path, _| fs::remove_file(path).unwrap(),
+        |path, bytes| fs::write(path, &bytes[..bytes.len() / 2]).unwrap(),
+        |path, mut bytes| {
+            bytes[4] ^= 0x10;
+            fs::write(path, bytes).unwrap();
+        },
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path());
+        let pair = (ColumnFamily::Data, "n".into(), "new".into());
+        store.stage(5, &[pair]).unwrap();
+        let job = commit_install(&store, 5, &[], &Batch::default());
+        let path = store.staging.folder(5).join(&job.files[0].1);
+        drop(store);
+        fault(&path, fs::read(&path).unwrap());
+        let (engine, staging) = (dir.path().join("engine"), dir.path().join("staging"));
+        let read = || RocksStore::open(&engine, &staging, &SMALL)?.get(ColumnFamily::Data, b"n");
+        // The first start may take the error for that of a compaction.
+        let read = read().or_else(|_| read());
+        assert!(
+            matches!(read, Err(Error::Corrupt { .. })),
+            "{number}: {read:?}"
+        );
+    }
+}
+
 #[test]
 fn small_install_uses_no_files() {
     let config = RocksConfig {
