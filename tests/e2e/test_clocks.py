@@ -13,6 +13,7 @@ from harness.client import RawClient, create_table
 from harness.shim import Clocks, node_with_wrong_clock
 from harness.wait import eventually
 from test_backups import command, start
+from test_log_events import wait_for
 from test_splits import split
 
 pytestmark = pytest.mark.part("processes")
@@ -65,9 +66,11 @@ def test_a_step_of_the_clocks_deletes_nothing_early(cluster, tmp_path, fault):
         rides.send_signal("rides-3", signal.SIGSTOP)
         clocks.set_ahead(["rides-1"], DAY)
         assert "rides-1" in rides.wait_for_condition("ClockSkew", "True", "ClocksDiffer")
+        wait_for(rides, "clock_stepped", reason="own_clock", node="rides-1")
     elif fault == "all":
         clocks.set_ahead(rides.names, DAY)
         rides.wait_for_condition("ClockSkew", "True", "ClocksStepped")
+        wait_for(rides, "clock_stepped", reason="most_clocks")
     else:
         rides.kill_all()
         clocks.set_ahead(rides.names, DAY)

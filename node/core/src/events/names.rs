@@ -20,6 +20,7 @@ pub enum Kind {
     NodeRecovered,
     LinkBroken,
     LinkRestored,
+    ClockStepped,
     NodeDamaged,
     ScrubStarted,
     ScrubFinished,
@@ -66,10 +67,12 @@ pub enum Reason {
     Load,
     LowDiskSpace,
     MembershipChange,
+    MostClocks,
     NewReplica,
     NodeDown,
     NodeDraining,
     NodeFailed,
+    OwnClock,
     Reachable,
     Rebalance,
     Reelected,
@@ -93,7 +96,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 44] = [
+    pub const ALL: [Kind; 45] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -109,6 +112,7 @@ impl Kind {
         Kind::NodeRecovered,
         Kind::LinkBroken,
         Kind::LinkRestored,
+        Kind::ClockStepped,
         Kind::NodeDamaged,
         Kind::ScrubStarted,
         Kind::ScrubFinished,
@@ -158,6 +162,7 @@ impl Kind {
             Kind::NodeRecovered => "node_recovered",
             Kind::LinkBroken => "link_broken",
             Kind::LinkRestored => "link_restored",
+            Kind::ClockStepped => "clock_stepped",
             Kind::NodeDamaged => "node_damaged",
             Kind::ScrubStarted => "scrub_started",
             Kind::ScrubFinished => "scrub_finished",
@@ -208,6 +213,7 @@ impl Kind {
             Kind::NodeRecovered => "this node is as fast as its peers again",
             Kind::LinkBroken => "the link to a node is broken; another node relays its messages",
             Kind::LinkRestored => "the link to a node works again",
+            Kind::ClockStepped => "a wall clock has left the cluster time, and is ignored",
             Kind::NodeDamaged => {
                 "this node's data is damaged; it keeps voting until it is replaced"
             }
@@ -254,6 +260,7 @@ impl Kind {
                 | Kind::NodeFailed
                 | Kind::NodeUnhealthy
                 | Kind::LinkBroken
+                | Kind::ClockStepped
                 | Kind::NodeDamaged
                 | Kind::DataInconsistent
                 | Kind::BackupDamaged
@@ -332,6 +339,7 @@ impl Kind {
             Kind::ThrottlingStarted | Kind::ThrottlingEnded => {
                 Throttle::ALL.map(Reason::Throttled).to_vec()
             }
+            Kind::ClockStepped => vec![Reason::OwnClock, Reason::MostClocks],
             Kind::HintsDelivered => vec![Reason::Completed],
             Kind::RegionUp | Kind::RepairResumed | Kind::LinkRestored => vec![Reason::Reachable],
             Kind::RegionDown | Kind::RepairStalled | Kind::LinkBroken => vec![Reason::Unreachable],
@@ -371,10 +379,12 @@ impl Reason {
             Reason::Load => "load",
             Reason::LowDiskSpace => "low_disk_space",
             Reason::MembershipChange => "membership_change",
+            Reason::MostClocks => "most_clocks",
             Reason::NewReplica => "new_replica",
             Reason::NodeDown => "node_down",
             Reason::NodeDraining => "node_draining",
             Reason::NodeFailed => "node_failed",
+            Reason::OwnClock => "own_clock",
             Reason::Reachable => "reachable",
             Reason::Rebalance => "rebalance",
             Reason::Reelected => "reelected",

@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use flume::{Receiver, RecvTimeoutError};
+use kv_core::clock::Status;
+use kv_core::events::{Event, Kind, Reason};
 use kv_core::health::MonitorAction;
 use kv_core::reactor::Lane;
 use kv_core::store::Store;
@@ -21,6 +23,7 @@ pub fn run(
     mailboxes: &Mailboxes,
     fatal: &OnFatal,
 ) {
+    let mut clocks = Status::default();
     while stop.recv_timeout(Duration::from_micros(TICK_US)) == Err(RecvTimeoutError::Timeout) {
         let (view, read_us) = (mailboxes.view(), store.sample_reads() * TICK_US);
         let mut probes = Vec::new();
@@ -33,6 +36,23 @@ pub fn run(
         }
         if !probes.is_empty() {
             network.send_all(probes);
+        }
+        let before = std::mem::replace(&mut clocks, mailboxes.health.clock.status());
+        for (reason, was_ms, is_ms) in [
+            (Reason::OwnClock, before.skew_ms, clocks.skew_ms),
+            (
+                Reason::MostClocks,
+                before.step_ms as i64,
+                clocks.step_ms as i64,
+            ),
+        ] {
+            if was_ms == 0 && is_ms != 0 {
+                let mut event = Event::new(Kind::ClockStepped, reason);
+                event.detail = Some(format!("the difference is {is_ms:+} ms"));
+                mailboxes
+                    .events
+                    .record(&event.with_node(&view.state, mailboxes.node.0));
+            }
         }
         let cannot_serve = mailboxes.why_not_serving().is_some();
         mailboxes

@@ -7,7 +7,7 @@
 
 use chrono::{DateTime, Utc};
 use croner::Cron;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 /// The default of `spec.keep`.
 pub const KEEP_DEFAULT: usize = 7;
@@ -44,6 +44,9 @@ impl Times {
     }
 }
 
+/// How far the clocks of two machines may differ before one counts as wrong.
+const CLOCK_ERROR_MAX: SignedDuration = SignedDuration::from_mins(15);
+
 /// The state of a backup that a schedule has created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -59,9 +62,13 @@ pub enum State {
 
 /// Returns the scheduled time for which a backup must be created now. `handled` is the last time
 /// for which one was created, or else the creation time of the schedule.
+///
+/// A `handled` in the future is from a clock that was ahead. It must not stop the backups until
+/// that time has come.
 #[must_use]
 pub fn due(times: &Times, handled: Timestamp, now: Timestamp, all: &[State]) -> Option<Timestamp> {
-    let latest = times.latest(now).filter(|latest| *latest > handled)?;
+    let is_ahead = handled.duration_since(now) > CLOCK_ERROR_MAX;
+    let latest = times.latest(now).filter(|it| *it > handled || is_ahead)?;
     (!all.contains(&State::Running)).then_some(latest)
 }
 
@@ -117,6 +124,12 @@ mod tests {
             Some(at("09T03:00:00"))
         );
         assert_eq!(due("02T03:00:00", "09T12:00:00", &[Running]), None);
+        // The clock was ahead by a minute, or by weeks.
+        assert_eq!(due("02T03:00:00", "02T02:59:00", &[Verified]), None);
+        assert_eq!(
+            due("30T03:00:00", "03T03:00:00", &[Verified]),
+            Some(at("03T03:00:00"))
+        );
         assert_eq!(
             backup_name("nightly", at("09T03:00:00")),
             "nightly-20270109-0300"
