@@ -7,6 +7,7 @@
 import bisect
 import json
 import subprocess
+import time
 import tempfile
 from collections import Counter
 from pathlib import Path
@@ -124,7 +125,8 @@ class Replay:
         # Clients delete only documents, so TTL has deleted any other item.
         if old and ("userIdentity" in record or not name.startswith("document-")):
             self.expiries += 1
-            deleted = change["ApproximateCreationDateTime"]
+            # The record's own time is wrong if the nodes have followed a step of their clocks.
+            deleted = min(change["ApproximateCreationDateTime"], time.time())
             if "expires" not in old or number_in(old, "expires") > deleted:
                 self.early_expiries.append(f"{old} was deleted at {deleted}")
 
@@ -156,7 +158,8 @@ def outages(history, faults):
     for entry in history:
         if entry["outcome"] in ERRORS and (n := bisect.bisect_right(begins, entry["begin"]) - 1) >= 0:
             is_due = entry["begin"] < faults[n]["end"] and entry["endpoint"] not in faults[n]["sick"]
-            if is_due and (not last[n] or entry["begin"] > last[n]["begin"]):
+            is_excused = entry["kind"] in faults[n].get("may_fail", ()) and entry["outcome"] == "failed"
+            if is_due and not is_excused and (not last[n] or entry["begin"] > last[n]["begin"]):
                 last[n] = entry
     return last
 

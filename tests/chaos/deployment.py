@@ -1,14 +1,18 @@
 """Two regions and a proxy as real processes, on file systems that can lose power."""
 
 import contextlib
+import functools
 import os
 import shutil
+import signal
 import time
 
 from harness import cache
 from harness.disk import Disk
 from harness.faults import READS, SYNCS, Faults
+from harness.process import is_alive
 from harness.regions import World
+from harness.shim import Clocks
 from harness.wait import eventually
 
 from .schedule import NODES
@@ -32,7 +36,7 @@ class Deployment:
 
     def __init__(self, root, namespace, threads=None):
         self.root, self.namespace, self.threads = root, namespace, threads
-        self.faults, self.region_disks, self.regions, self.size = {}, {}, {}, NODES
+        self.faults, self.clocks, self.region_disks, self.regions, self.size = {}, {}, {}, {}, NODES
 
     def start(self):
         (self.root / "backups").mkdir()
@@ -57,6 +61,8 @@ class Deployment:
         region.set_threads(self.threads or THREADS[len(self.regions)])
         self.regions[region.name] = region
         self.faults[region.name] = Faults(region, self.namespace, network=len(self.regions))
+        self.clocks[region.name] = Clocks(region.root, region.node_binary)
+        region.node_binary = self.clocks[region.name].node
         self.region_disks[region.name] = Disk(region.dir, region.root / "region.ext4", REGION_MEBIBYTES)
         region.mount_disks(NODE_MEBIBYTES)
 
@@ -88,7 +94,8 @@ class Deployment:
 
         `sick` lists the endpoints that need not serve. After the block, `hits` has the number of
         disk calls or packets that the fault has affected, if it can count them. `delay` is the
-        number of seconds that passed between the injection and the start of the fault.
+        number of seconds that passed between the injection and the start of the fault. `may_fail`
+        lists the kinds of request that may fail without an effect.
         """
         region, faults = self.regions[fault.region], self.faults[fault.region]
         node, other = self._node(region, fault.node), region.names[fault.other]
@@ -122,6 +129,16 @@ class Deployment:
                 delay = self._wait_for_hit(count, fault.seconds)
                 if not count():
                     faults.heal()
+            case "bad sector":
+                start = time.monotonic()
+                target, sick = self._break_sector(region), []
+                delay = time.monotonic() - start
+            case "one clock" | "most clocks" | "all clocks":
+                nodes = [node, *(name for name in self.states(region) if name != node)]
+                stepped = {"one clock": [node], "most clocks": nodes[: len(nodes) // 2 + 1], "all clocks": [*nodes, PROXY]}[fault.kind]
+                target, sick = f"{node if len(stepped) == 1 else len(stepped)} by {fault.step:+} s", []
+                restore = functools.partial(self.clocks[region.name].set_ahead, stepped, 0)
+                self.clocks[region.name].set_ahead(stepped, fault.step)
             case "broken link" | "one-way link":
                 target, sick, count = f"{node} to {other}", [], self.namespace.dropped
                 (faults.cut if fault.kind == "broken link" else faults.cut_one_way)(node, other)
@@ -138,9 +155,14 @@ class Deployment:
                 raise ValueError(f"unknown fault: {fault.kind}")
         description = {"kind": fault.kind, "target": endpoint_name(region, target), "sick": [endpoint_name(region, name) for name in sick]}
         description["delay"] = delay
+        # See the trade-offs in docs/architecture/clocks.md.
+        if fault.kind in ("most clocks", "all clocks") and fault.step < 0:
+            description["may_fail"] = ["transfer"]
         yield description
         if count:
             description["hits"] = count()
+        if fault.kind == "bad sector":
+            self._wait_until_replaced(region, target)
         faults.heal()
         if restore:
             restore()
@@ -150,6 +172,27 @@ class Deployment:
             return region.names[position]
         added = [path.name for path in (region.dir / "nodes").iterdir() if path.name not in region.names and region.is_running(path.name)]
         return max(added, key=lambda name: int(name.rpartition("-")[2]), default=region.names[-1])
+
+    def _break_sector(self, region):
+        """Makes a table file of the newest node unreadable, and returns that node.
+
+        The table fits into memory, so the node first restarts, which flushes it. The sector is the
+        last of the file, without which no row of the file can be read.
+        """
+        self.settle()
+        node = self._node(region, NODES)
+        region.kill_operator()
+        pid = region.send_signal(node, signal.SIGTERM)
+        eventually(f"{node} has exited", lambda: not is_alive(pid), SETTLE_SECONDS)
+        path = max(region.node_dir(node).glob("data/engine/*.sst"), key=lambda path: path.stat().st_size)
+        self.faults[region.name].break_sector(node, path, path.stat().st_size - 1)
+        region.start(wait=False)
+        return node
+
+    def _wait_until_replaced(self, region, node):
+        # A scrub finds the sector if no request has.
+        region.run("verify", seconds=SETTLE_SECONDS)
+        eventually(f"{node} is replaced, and its files are kept", lambda: any(region.dir.glob(f"retired/*/{node}/data")), SETTLE_SECONDS, every=0.5)
 
     def _call_counter(self, faults, node, kind):
         before = faults.affected_calls(node, kind)

@@ -26,7 +26,7 @@ from harness.wait import eventually
 from . import checkers
 from .deployment import PROXY, Deployment
 from .history import History
-from .schedule import HOME, REMOTE, schedule
+from .schedule import HOME, KINDS, REMOTE, schedule
 from .streams import Consumer
 from .workload import DEFINITION, DOCUMENTS, INDEX, TABLE, Workload, initial_accounts, key
 
@@ -85,7 +85,7 @@ class Run:
         backups.protect(client, TABLE)
 
     def _inject_faults(self):
-        faults, self.midpoint = schedule(self.options.seed, self.options.duration), time.time()
+        faults, self.midpoint = schedule(self.options.seed, self.options.duration, self.options.fault or KINDS), time.time()
         self.results["recovery"] = self._recover("the start")
         for n, fault in enumerate(faults):
             # A further fault could take away the majority, which the progress checker relies on.
@@ -210,6 +210,7 @@ def parse_options():
     parser = argparse.ArgumentParser(prog="scripts/chaos", description=__doc__)
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="seed of the faults [default: random]")
     parser.add_argument("--duration", type=parse_duration, default="10m", help="time of the faults and their pauses [default: 10m]")
+    parser.add_argument("--fault", action="append", choices=KINDS, metavar="KIND", help="inject only this kind of fault; repeatable [default: all kinds]")
     parser.add_argument("--threads", type=int, help="reactors per node [default: 3 in one region and 2 in the other]")
     parser.add_argument("--clients", type=int, default=2, help="clients per node and proxy [default: 2]")
     parser.add_argument("--output", type=Path, help="new directory for the results [default: below ~/.cache/ringkv/chaos]")
@@ -223,7 +224,10 @@ def main():
     options = parse_options()
     if os.geteuid() != 0:
         sys.exit("A chaos run mounts file systems and creates a network namespace. Run it as root.")
-    print(f"To repeat these faults: make chaos SEED={options.seed} DURATION={options.duration}s", flush=True)
+    if options.fault:
+        print(f"To repeat these faults, add --seed={options.seed}", flush=True)
+    else:
+        print(f"To repeat these faults: make chaos SEED={options.seed} DURATION={options.duration}s", flush=True)
     # Without this, SIGTERM would leave processes and mounts behind.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     # The build may need the network, which the namespace lacks.

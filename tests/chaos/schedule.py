@@ -18,6 +18,10 @@ KINDS = (
     "slow syncs",
     "stalled syncs",
     "stalled reads",
+    "bad sector",
+    "one clock",
+    "most clocks",
+    "all clocks",
     "broken link",
     "one-way link",
     "packet loss",
@@ -30,6 +34,8 @@ LONG_SHARE = 0.04
 #: Outlasts the time that the progress checker allows for this fault.
 PACKET_LOSS_SECONDS = 30
 FAULTS_PER_SIZE = 3
+#: The steps of clocks. If most are wrong by 15 minutes, the nodes reject the clients' signatures.
+ONE_CLOCK_SECONDS, MOST_CLOCKS_SECONDS = 86_400, 600
 
 
 @dataclass(frozen=True)
@@ -44,19 +50,23 @@ class Fault:
     seconds: float
     #: The number of nodes that the home region starts scaling to before the pause.
     size: int
+    #: The seconds by which a fault of the clocks sets them ahead.
+    step: int
 
 
-def schedule(seed, seconds):
+def schedule(seed, seconds, kinds=KINDS):
     """Returns the faults that begin within `seconds`. Each round has every kind once.
 
     A longer run with the same seed begins with the same faults.
     """
     rng, faults, elapsed, size = random.Random(seed), [], 0, NODES
     while True:
-        for kind in rng.sample(KINDS, len(KINDS)):
+        for kind in rng.sample(kinds, len(kinds)):
             if len(faults) % FAULTS_PER_SIZE == 1:
                 size = NODES + rng.randint(1, 2) if size == NODES else NODES
-            region = HOME if kind == "kill proxy" or rng.random() < 0.75 else REMOTE
+            # A bad sector gets its node replaced, so it hits one that scaling has added.
+            size = max(size, NODES + 1) if kind == "bad sector" else size
+            region = HOME if kind in ("kill proxy", "bad sector") or rng.random() < 0.75 else REMOTE
             # Only the first nodes have file systems of their own.
             node = rng.randrange(NODES if kind == "power cut" else NODES + 1)
             other = rng.choice([n for n in range(NODES) if n != node and (node, n) != (NODES, NODES - 1)])
@@ -67,5 +77,6 @@ def schedule(seed, seconds):
                 length = max(length, PACKET_LOSS_SECONDS)
             if elapsed + pause >= seconds:
                 return faults
-            faults.append(Fault(kind, region, node, other, pause, length, size))
+            step = rng.choice((-1, 1)) * (ONE_CLOCK_SECONDS if kind == "one clock" else MOST_CLOCKS_SECONDS)
+            faults.append(Fault(kind, region, node, other, pause, length, size, step))
             elapsed += pause + length

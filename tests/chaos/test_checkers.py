@@ -206,6 +206,6 @@ def test_the_schedule_depends_only_on_the_seed():
 
 
 def test_the_run_of_make_test_full_has_every_kind_of_fault_and_scales_both_ways():
-    faults = schedule(1, 240)
+    faults = schedule(1, 270)
     assert {fault.kind for fault in faults} == set(KINDS)
     assert any(before.size > after.size == NODES for before, after in zip(faults, faults[1:]))

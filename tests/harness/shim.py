@@ -105,10 +105,13 @@ def build(folder, name, source):
     return library
 
 
-def wrapper(folder, name, setup):
-    """Writes a script that runs the shell lines `setup` and then kv-node. Returns its path."""
+def wrapper(folder, name, setup, node=None):
+    """Writes a script that runs the shell lines `setup` and then kv-node. Returns its path.
+
+    `node` is another wrapper to run in the place of kv-node.
+    """
     path = folder / name
-    path.write_text(f'#!/bin/sh\n{setup}\nexec {binary("kv-node")} "$@"\n')
+    path.write_text(f'#!/bin/sh\n{setup}\nexec {node or binary("kv-node")} "$@"\n')
     os.chmod(path, 0o755)
     return path
 
@@ -137,11 +140,13 @@ def node_with_source_address(folder):
 class Clocks:
     """The wall clocks of a cluster's nodes. `node` is the kv-node wrapper that uses them."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, node=None):
         self.folder = folder
         library = build(folder, "clock", WRONG_CLOCK)
-        file = f'{folder}/$(basename "$(dirname "$3")").clock'
-        self.node = wrapper(folder, "kv-node-clock", f"export CLOCK_FILE={file}\ntruncate -s 8 $CLOCK_FILE\nexport LD_PRELOAD={library}")
+        file = f'{folder}/$(basename "$(dirname "$config")").clock'
+        # The last argument of a node or a proxy is `<its directory>/node.json`.
+        setup = f"for config; do :; done\nexport CLOCK_FILE={file}\ntruncate -s 8 $CLOCK_FILE\nexport LD_PRELOAD={library}"
+        self.node = wrapper(folder, "kv-node-clock", setup, node)
 
     def set_ahead(self, names, seconds):
         """Steps the clocks of these nodes to `seconds` ahead of the real time."""

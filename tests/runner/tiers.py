@@ -192,8 +192,8 @@ PARTS = {
     ],
     "faults": [BUILD_PROGRAMS, pytest("faults", "e2e", "faults")],
     "recovery": [BUILD_PROGRAMS, pytest("recovery", "e2e", "recovery")],
-    # A fixed seed keeps the coverage the same. Four minutes have every kind of fault.
-    "chaos": [BUILD_PROGRAMS, Step("chaos", ("scripts/chaos", "--seed=1", "--duration=4m"), RELEASE)],
+    # A fixed seed keeps the coverage the same. This duration has every kind of fault.
+    "chaos": [BUILD_PROGRAMS, Step("chaos", ("scripts/chaos", "--seed=1", "--duration=270s"), RELEASE)],
     "backup": [BUILD_PROGRAMS, pytest("backup", "e2e", "backup")],
     "access": [BUILD_PROGRAMS, pytest("access", "e2e", "access")],
     "cache": [BUILD_PROGRAMS, pytest("cache", "e2e", "cache")],
