@@ -1,16 +1,18 @@
 """Global tables across regions with a round trip of 200 ms, through outages and restarts."""
 
 import json
+import signal
+import threading
 import time
 
 import pytest
 
 from harness.certificates import fingerprints
-from harness.client import create_table
+from harness.client import ApiError, RawClient, create_table
 from harness.grpc import call, fields
 from harness.load import Load
 from harness.metrics import expressions, family, parse_openmetrics, scrape, selectors
-from harness.regions import Rivals, World, add_replica, wait_until_identical
+from harness.regions import FAILURES, Rivals, World, add_replica, wait_until_identical
 from harness.wait import eventually
 
 pytestmark = pytest.mark.part("regions")
@@ -154,6 +156,111 @@ def test_concurrent_writers_survive_a_cut_a_crash_and_a_rolling_restart(tmp_path
     progress()
     items = finish(world.all, loads, rivals)
     log_result(f"{len(items)} identical items; rivals {rivals.acked}; " + "; ".join(load.report() for load in loads))
+
+
+def is_catching_up(region, operation, **parameters):
+    """Returns whether the region rejects a call because it is catching up."""
+    client = RawClient(region.urls()[0])
+    try:
+        client.call(operation, **parameters)
+    except ApiError as error:
+        return error.status == 503 and "caught up" in str(error)
+    finally:
+        client.close()
+    return False
+
+
+@pytest.mark.parametrize("outage", ["crash", "freeze"])
+def test_returning_region_undoes_no_write_of_its_peer(tmp_path, outage, log_result):
+    world = World(tmp_path, nodes=1)
+    east, west = global_table(world)
+    names = [f"ride-{number}" for number in range(200)]
+    client = RawClient(east.urls()[0])
+    for name in names:
+        client.put(TABLE, name, 1)
+    wait_until_identical(world, TABLE)
+    if outage == "crash":
+        west.kill_all()
+    else:
+        west.send_signal(west.names[0], signal.SIGSTOP)
+    east.wait_for_peer(west.name, "Down")
+    # On a slow link, these 4 MB take as long as a large backlog.
+    world.links[east.name, west.name].bytes_per_second = 400_000
+    for name in names:
+        client.call("PutItem", TableName=TABLE, Item=key(name) | {"v": {"N": "2"}, "padding": {"S": "x" * 20_000}})
+
+    def retry_updates():
+        client = RawClient(west.urls()[0])
+        while pending and not stopping.is_set():
+            try:
+                client.call("UpdateItem", TableName=TABLE, Key=key(pending[-1]), UpdateExpression="SET seen = :t", ExpressionAttributeValues={":t": {"BOOL": True}})
+                pending.pop()
+            except FAILURES:
+                time.sleep(0.02)
+        client.close()
+
+    pending, stopping = list(names), threading.Event()
+    updater = threading.Thread(target=retry_updates, daemon=True)
+    updater.start()
+    began = time.monotonic()
+    if outage == "crash":
+        west.start(wait=False)
+    else:
+        west.send_signal(west.names[0], signal.SIGCONT)
+    try:
+        while pending:
+            assert time.monotonic() < began + 240, f"{len(pending)} updates are not acknowledged"
+            # The healthy region serves throughout.
+            client.get(TABLE, names[0])
+            time.sleep(0.1)
+    finally:
+        stopping.set()
+    log_result(f"all updates were acknowledged {time.monotonic() - began:.1f} s after the return")
+    items = wait_until_identical(world, TABLE)
+    undone = [name for name in names if items[name]["v"] != {"N": "2"}]
+    assert not undone, f"{len(undone)} of {len(names)} acknowledged writes were undone"
+    assert all("seen" in item for item in items.values())
+
+
+def test_wait_for_a_backlog_is_shown_and_can_be_ended(tmp_path):
+    world = World(tmp_path, nodes=1)
+    east, west = global_table(world)
+    create_table(west.client(), "regional")
+    # Two regions that return together do not block each other.
+    west.kill_all()
+    put(east, "missed", by="nobody")
+    east.kill_all()
+    for region in world:
+        region.start(wait=False)
+    assert set(wait_until_identical(world, TABLE)) == {"missed"}
+
+    west.kill_all()
+    # The peer responds to heartbeats, but its rows never arrive.
+    world.links[east.name, west.name].cut()
+    put(east, "missed", by="east")
+    west.start()
+    assert east.name in west.wait_for_condition("Degraded", "True", "RegionCatchingUp")
+    assert "catchUpTimeout" in west.regions()
+    eventually("the metric", lambda: west.metric("ringkv_region_catching_up") == [1], 30, every=0.5)
+    item = {"TableName": TABLE, "Key": key("missed")}
+    calls = {
+        "GetItem": item,
+        "DeleteItem": item,
+        "Scan": {"TableName": TABLE},
+        "BatchGetItem": {"RequestItems": {TABLE: {"Keys": [key("missed")]}}},
+        "BatchWriteItem": {"RequestItems": {TABLE: [{"DeleteRequest": {"Key": key("missed")}}]}},
+        "TransactGetItems": {"TransactItems": [{"Get": item}]},
+        "TransactWriteItems": {"TransactItems": [{"Delete": item}]},
+        "ExecuteStatement": {"Statement": f"SELECT * FROM {TABLE} WHERE id = 'missed'"},
+    }
+    assert not [operation for operation, parameters in calls.items() if not is_catching_up(west, operation, **parameters)]
+    west.client().put_item(TableName="regional", Item=key("served"))
+
+    west.configure(regions={"catchUpTimeout": "0s"})
+    eventually("the wait has ended", lambda: not is_catching_up(west, "GetItem", **item), 60, every=0.3)
+    assert west.items(TABLE)["missed"]["by"]["S"] == "nobody"
+    logs = (west.node_dir(west.names[0]) / "log").read_text()
+    assert [line for line in logs.splitlines() if "region_catch_up_ended" in line and "timeout" in line]
 
 
 def test_splits_in_both_regions_lose_no_write(tmp_path, seed):

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import math
 import threading
 
 from .process import STARTED
@@ -16,6 +17,7 @@ class Proxy:
 
     Data arrives `delay` seconds late in each direction. While the link is cut, connections stay
     open and nothing passes. Their data arrives when the link heals, as TCP would retransmit it.
+    `bytes_per_second` limits each direction of each connection.
     """
 
     def __init__(self, targets, delay):
@@ -24,6 +26,7 @@ class Proxy:
         self.thread = threading.Thread(target=self.loop.run_forever, daemon=True)
         self.thread.start()
         self.tasks = set()
+        self.bytes_per_second = math.inf
         self.is_up = asyncio.Event()
         self.heal()
         self.server = self._run(asyncio.start_server(self._serve, "127.0.0.1", 0))
@@ -108,5 +111,6 @@ class Proxy:
             await self.is_up.wait()
             if not chunk:
                 return
+            await asyncio.sleep(len(chunk) / self.bytes_per_second)
             writer.write(chunk)
             await writer.drain()

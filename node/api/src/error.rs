@@ -61,6 +61,12 @@ pub enum Error {
     /// No quorum was reached in time and nothing was proposed. A retry is safe.
     #[error("unavailable: {0}")]
     Unavailable(String),
+    /// The table is global, and this region may lack writes of its peers. Nothing was written.
+    #[error(
+        "This region has had an outage, and serves global tables again once it has caught up with \
+         the other regions. Retry later, or use another region."
+    )]
+    RegionCatchingUp,
     /// The deadline passed after the write was proposed. The write may or may not take effect.
     #[error("outcome unknown: {0}")]
     OutcomeUnknown(String),

@@ -43,6 +43,10 @@ mutants! {
     SkipsStartCheck,
     /// Replicates with a region that has started from older disks.
     TrustsRolledBackRegion,
+    /// Serves global tables right after an outage of the region.
+    ServesBeforeCatchUp,
+    /// Tells a returning region that it has its backlog, without waiting for the feeds.
+    ReportsBacklogDelivered,
     /// Labels a snapshot with the index at the end of the transfer instead of its data's index.
     SnapshotIndexMismatch,
     /// Combines the engine writes before and after the point at which a snapshot is opened.

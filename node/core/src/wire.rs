@@ -330,6 +330,10 @@ pub enum PeerMessage {
     StartCheckResponse(StartCheckResponse),
     #[prost(message, tag = "15")]
     RegionReport(crate::meta::regions::RegionReport),
+    #[prost(message, tag = "30")]
+    GateRequest(crate::meta::regions::GateLease),
+    #[prost(message, tag = "31")]
+    GateResponse(crate::meta::regions::GateLease),
     #[prost(message, tag = "26")]
     CapacityRequest(CapacityRequest),
     #[prost(message, tag = "27")]
@@ -346,7 +350,7 @@ pub enum PeerMessage {
 struct Body {
     #[prost(
         oneof = "PeerMessage",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17, 18, 26, 27, 28, 29"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17, 18, 26, 27, 28, 29, 30, 31"
     )]
     kind: Option<PeerMessage>,
 }

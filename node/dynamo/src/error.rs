@@ -368,6 +368,7 @@ impl From<api::Error> for Error {
             api::Error::Unavailable(_) => {
                 Error::Unavailable("The service is currently unavailable or busy.".into())
             }
+            api::Error::RegionCatchingUp => Error::Unavailable(error.to_string()),
             api::Error::OutcomeUnknown(_) => Error::Internal("Internal server error".into()),
         }
     }

@@ -326,6 +326,8 @@ reasons! {
     AllRegionsUp,
     /// RegionsReady: a peer region has not responded yet.
     RegionConnecting,
+    /// RegionsReady and Degraded: after an outage, global tables wait for a peer's backlog.
+    RegionCatchingUp,
     /// RegionsReady and Degraded: a peer region is unreachable, or replication to it is suspended.
     RegionUnreachable,
     /// RegionsReady and Degraded: this region or a peer has started from older volumes.

@@ -34,6 +34,13 @@ pub struct Regions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub compare_interval: Option<String>,
+    /// After an outage of this region, the longest time for which it rejects requests for the
+    /// items of global tables while it catches up with its peers, such as `1h`. A change also
+    /// applies to a wait in progress. With `0s`, the region serves stale items at once, and an
+    /// update of such an item overwrites the newer version in all regions. Default: 15m.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub catch_up_timeout: Option<String>,
     /// Other regions, at most 8. Each must also list this region. A change restarts no nodes.
     /// Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -189,6 +196,11 @@ pub static RULES: Rules = Rules::new(|| {
             "regions",
             at("compareInterval", duration_from("1m")),
             "compareInterval must be a duration of at least 1m, such as 12h",
+        ),
+        rule(
+            "regions",
+            at("catchUpTimeout", duration_from("0s")),
+            "catchUpTimeout must be a duration, such as 15m or 0s",
         ),
         // The name cannot be immutable, because the nodes may never have accepted it.
         transition(

@@ -17,6 +17,7 @@ pub struct Regions {
     pub name: Option<String>,
     pub remove_peer_after_ms: u64,
     pub compare_interval_ms: u64,
+    pub catch_up_timeout_ms: Option<u64>,
     pub peers: BTreeMap<String, Region>,
     /// The peers that do not respond.
     pub down: BTreeSet<String>,
@@ -60,6 +61,7 @@ impl Regions {
         self.name = Some(settings.name);
         self.remove_peer_after_ms = settings.remove_peer_after_ms;
         self.compare_interval_ms = settings.compare_interval_ms;
+        self.catch_up_timeout_ms = settings.catch_up_timeout_ms;
         Ok(())
     }
 
@@ -103,6 +105,7 @@ impl Regions {
                 peers: self.peers.iter().map(config).collect(),
                 remove_peer_after_ms: self.remove_peer_after_ms,
                 compare_interval_ms: self.compare_interval_ms,
+                catch_up_timeout_ms: self.catch_up_timeout_ms,
             }),
             peers: self.peers.keys().map(status).collect(),
         }

@@ -142,7 +142,7 @@ impl World {
         }
     }
 
-    fn suspend(&mut self, node: u64) {
+    pub(crate) fn suspend(&mut self, node: u64) {
         if self.node(node).is_running() {
             self.node(node).process = Process::Suspended;
             self.counts.suspensions += 1;

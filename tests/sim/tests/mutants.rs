@@ -65,6 +65,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         | Mutant::PagesFromLiveMetadata
         | Mutant::BatchKeepsOneRequestId => 5,
         Mutant::ServesAfterLease | Mutant::ScrubTrustsSilence => 6,
+        Mutant::ServesBeforeCatchUp | Mutant::ReportsBacklogDelivered => 7,
         Mutant::TrustsRolledBackRegion => 9,
         Mutant::AddsConsumerDespiteIntents => 10,
         Mutant::SkipsDeleteOfAbsent | Mutant::PurgesByAge | Mutant::AcceptsBelowHorizon => 12,
@@ -109,6 +110,8 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::ReplicatesPastIntent
         | Mutant::ExpiryWinsByTime
         | Mutant::TrustsRolledBackRegion
+        | Mutant::ServesBeforeCatchUp
+        | Mutant::ReportsBacklogDelivered
         | Mutant::RegionFeedThrottles => Scenario::Regions,
         Mutant::RecoveryInventsCommitTimestamp
         | Mutant::ResolvesPastIntents

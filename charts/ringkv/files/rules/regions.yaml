@@ -15,6 +15,18 @@ groups:
         region catches up by itself when it returns.
       condition: RegionsReady RegionUnreachable
       runbook_url: docs/runbooks/alerts.md#ringkvregiondown
+  - alert: RingkvRegionCatchingUp
+    expr: max by (namespace, ringkv_cluster) (ringkv_region_catching_up) == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.namespace }}/{{ $labels.ringkv_cluster }} serves no global tables after an outage"
+      description: >-
+        It waits for the writes that it has missed. After `spec.regions.catchUpTimeout`, it serves
+        stale items instead. Check that the backlog in the other regions falls, and raise that
+        setting if it needs longer.
+      condition: RegionsReady RegionCatchingUp
+      runbook_url: docs/runbooks/alerts.md#ringkvregioncatchingup
   - alert: RingkvRegionRolledBack
     expr: max by (namespace, ringkv_cluster, peer) (ringkv_region_rolled_back) == 1
     for: 1m

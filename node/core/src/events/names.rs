@@ -34,6 +34,8 @@ pub enum Kind {
     RegionDown,
     RegionSuspended,
     RegionRemoved,
+    CatchUpStarted,
+    CatchUpEnded,
     TableReplicaAdded,
     TableReplicaRemoved,
     JobStarted,
@@ -70,6 +72,7 @@ pub enum Reason {
     NodeDown,
     NodeDraining,
     NodeFailed,
+    Outage,
     Reachable,
     Rebalance,
     Reelected,
@@ -82,6 +85,7 @@ pub enum Reason {
     SlowReads,
     SlowSyncs,
     Split,
+    Timeout,
     Transfer,
     UnderReplicated,
     Unhealthy,
@@ -93,7 +97,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 44] = [
+    pub const ALL: [Kind; 46] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -123,6 +127,8 @@ impl Kind {
         Kind::RegionDown,
         Kind::RegionSuspended,
         Kind::RegionRemoved,
+        Kind::CatchUpStarted,
+        Kind::CatchUpEnded,
         Kind::TableReplicaAdded,
         Kind::TableReplicaRemoved,
         Kind::JobStarted,
@@ -172,6 +178,8 @@ impl Kind {
             Kind::RegionDown => "region_down",
             Kind::RegionSuspended => "region_suspended",
             Kind::RegionRemoved => "region_removed",
+            Kind::CatchUpStarted => "region_catch_up_started",
+            Kind::CatchUpEnded => "region_catch_up_ended",
             Kind::TableReplicaAdded => "table_replica_added",
             Kind::TableReplicaRemoved => "table_replica_removed",
             Kind::JobStarted => "job_started",
@@ -228,6 +236,8 @@ impl Kind {
             Kind::RegionDown => "a region is unreachable",
             Kind::RegionSuspended => "changes are no longer retained for a region",
             Kind::RegionRemoved => "a lost region is removed from all tables",
+            Kind::CatchUpStarted => "global tables wait for the backlogs of other regions",
+            Kind::CatchUpEnded => "global tables are served again",
             Kind::TableReplicaAdded => "a replica of a global table was added",
             Kind::TableReplicaRemoved => "a replica of a global table was removed",
             Kind::JobStarted => "a backup, restore, export or import started",
@@ -260,6 +270,7 @@ impl Kind {
                 | Kind::RegionDown
                 | Kind::RegionSuspended
                 | Kind::RegionRemoved
+                | Kind::CatchUpStarted
                 | Kind::JobFailed
                 | Kind::RecoveryInterrupted
                 | Kind::TimelineForked
@@ -337,6 +348,8 @@ impl Kind {
             Kind::RegionDown | Kind::RepairStalled | Kind::LinkBroken => vec![Reason::Unreachable],
             Kind::RegionSuspended => vec![Reason::Size, Reason::LowDiskSpace],
             Kind::RegionRemoved => vec![Reason::Unreachable, Reason::Size],
+            Kind::CatchUpStarted => vec![Reason::Outage],
+            Kind::CatchUpEnded => vec![Reason::Completed, Reason::Unreachable, Reason::Timeout],
             Kind::TableReplicaAdded => vec![Reason::Requested, Reason::Completed],
             Kind::TableReplicaRemoved => vec![Reason::Requested, Reason::MembershipChange],
             Kind::JobStarted => vec![Reason::Requested],
@@ -375,6 +388,7 @@ impl Reason {
             Reason::NodeDown => "node_down",
             Reason::NodeDraining => "node_draining",
             Reason::NodeFailed => "node_failed",
+            Reason::Outage => "outage",
             Reason::Reachable => "reachable",
             Reason::Rebalance => "rebalance",
             Reason::Reelected => "reelected",
@@ -387,6 +401,7 @@ impl Reason {
             Reason::SlowReads => "slow_reads",
             Reason::SlowSyncs => "slow_syncs",
             Reason::Split => "split",
+            Reason::Timeout => "timeout",
             Reason::Transfer => "transfer",
             Reason::UnderReplicated => "under_replicated",
             Reason::Unhealthy => "unhealthy",

@@ -17,9 +17,11 @@
 //! | --- | --- |
 //! | `delays` | Measures this node, and compares it with its peers. |
 //! | `links` | Follows the probes, and chooses relays. |
+//! | `region_gate` | Tells whether the node may serve global tables. |
 
 mod delays;
 mod links;
+mod region_gate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -30,6 +32,7 @@ use parking_lot::Mutex;
 
 use self::delays::Delays;
 use self::links::Links;
+pub use self::region_gate::RegionGate;
 use crate::clock::ClusterClock;
 use crate::events::{Event, Kind, Reason};
 use crate::ids::NodeId;
@@ -192,6 +195,7 @@ pub enum MonitorAction {
 pub struct Monitor {
     /// The probes carry its readings.
     pub clock: ClusterClock,
+    pub region_gate: RegionGate,
     node: NodeId,
     seeds: Vec<NodeId>,
     delays: Mutex<Delays>,
@@ -209,6 +213,7 @@ impl Monitor {
     pub fn new(node: NodeId, incarnation: u64, seeds: Vec<NodeId>, probation_us: u64) -> Monitor {
         Monitor {
             clock: ClusterClock::default(),
+            region_gate: RegionGate::default(),
             node,
             seeds,
             delays: Mutex::default(),

@@ -7,6 +7,7 @@ use crate::context::io::Output;
 use crate::gateway::{GatewayAction, Requester};
 use crate::ids::{GroupId, NodeId};
 use crate::partition::ReplyTo;
+use crate::regions::{is_behind_gate, on_gate_request, on_gate_response};
 use crate::replica::backpressure::on_backpressure;
 use crate::replica::follower_leases::{on_lease_grant, on_lease_request};
 use crate::replica::heartbeats::on_heartbeats;
@@ -96,6 +97,8 @@ impl Reactor {
                 on_node_report(&mut self.cx, report)
             }
             PeerMessage::RegionReport(report) => self.regions.on_report(&self.cx, report),
+            PeerMessage::GateRequest(request) => on_gate_request(&mut self.cx, from, request),
+            PeerMessage::GateResponse(response) => on_gate_response(&self.cx, response),
             PeerMessage::CapacityRequest(request) => self.on_capacity_request(from, &request),
             PeerMessage::CapacityResponse(response) => self.on_capacity_response(&response),
             PeerMessage::ReplicaRequest(request) => {
@@ -145,6 +148,15 @@ impl Reactor {
                 id: forward.id,
                 group: group.0,
                 rejection: Some(Rejection::NotLeader as i32),
+                ..Default::default()
+            };
+            return self.cx.send_reply(to, reply);
+        }
+        if is_behind_gate(&self.cx, group, &forward) {
+            let reply = ForwardResponse {
+                id: forward.id,
+                group: group.0,
+                rejection: Some(Rejection::NotApplied as i32),
                 ..Default::default()
             };
             return self.cx.send_reply(to, reply);

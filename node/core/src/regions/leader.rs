@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 
+use super::catch_up::CatchUp;
 use super::plan::{Facts, Verdict, next_update};
 use super::removal::{Health, Removal};
 use super::summary::{HorizonAges, PeerLoad, Reports, Summary};
@@ -86,6 +87,8 @@ pub struct PeerStatus {
     pub clock_offset_ms: i64,
     /// The peer is removed from its tables when this reaches 1. It is 0 if the peer has none.
     pub removal_ratio: f64,
+    /// Whether this region serves no global table until the peer has delivered its backlog.
+    pub is_awaited: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -160,7 +163,7 @@ fn emit(cx: &mut Context, kind: Kind, reason: Reason, region: &str, detail: Opti
 }
 
 /// Returns the links to a region, each with its table's state.
-fn links_to<'a>(
+pub(super) fn links_to<'a>(
     state: &'a MetaState,
     region: &'a str,
 ) -> impl Iterator<Item = (&'a GlobalTable, &'a Link)> {
@@ -176,7 +179,12 @@ impl Leader {
         self.contacts.values().any(|c| c.is_waiting(token))
     }
 
-    pub fn round(&mut self, cx: &mut Context, meta_client: &mut MetadataClient) {
+    pub fn round(
+        &mut self,
+        cx: &mut Context,
+        meta_client: &mut MetadataClient,
+        catch_up: &CatchUp,
+    ) {
         let (state, now_us) = (cx.view.state.clone(), cx.now.mono_us);
         let elapsed_us = now_us - self.round_at_us.replace(now_us).unwrap_or(now_us);
         let silence_us = cx.config.tuning.regions.silence_us;
@@ -200,7 +208,7 @@ impl Leader {
             contact.count_silence(cx, meta_client, peer, elapsed_us.min(ROUND_MAX_US));
             contact.remove_if_lost(cx, meta_client, &peer.name, &load);
             verdicts.insert(peer.name.clone(), contact.verdict(cx, &peer.name, &load));
-            contact.send_heartbeat(cx, &peer.name);
+            contact.send_heartbeat(cx, &peer.name, catch_up.return_id());
         }
         self.advance_histories(cx, meta_client);
         self.update_tables(cx, meta_client, &verdicts);
@@ -287,6 +295,7 @@ impl Leader {
             let facts = Facts {
                 resolved: *resolved,
                 is_scanning: &|member| self.summary.scanning.contains(&(*id, member)),
+                is_undelivered: &|member| self.summary.undelivered.contains(&(*id, member)),
                 statuses,
                 verdicts,
                 is_due,
@@ -320,7 +329,13 @@ impl Leader {
         }
     }
 
-    pub fn on_response(&mut self, cx: &mut Context, token: u64, result: Result<Response, Failure>) {
+    pub fn on_response(
+        &mut self,
+        cx: &mut Context,
+        catch_up: &mut CatchUp,
+        token: u64,
+        result: Result<Response, Failure>,
+    ) {
         let mut contacts = self.contacts.iter_mut();
         let Some((region, contact)) = contacts.find(|(_, contact)| contact.is_waiting(token))
         else {
@@ -334,13 +349,16 @@ impl Leader {
             tables,
             latest,
             seen,
+            delivered_return,
         })) = result
         else {
+            catch_up.on_heartbeat(region, None, cx.now.mono_us);
             let failure = result.err().unwrap_or_else(Failure::unexpected);
             (contact.error, contact.is_diverged) = (failure.message, failure.is_diverged);
             (contact.shown, contact.acknowledged) = (None, None);
             return;
         };
+        catch_up.on_heartbeat(region, Some(delivered_return), cx.now.mono_us);
         (contact.shown, contact.acknowledged, contact.is_diverged) = (latest, seen, false);
         if contact.state == PeerState::Down || contact.silent_us >= DOWN_US {
             emit(cx, Kind::RegionUp, Reason::Reachable, region, None);
@@ -367,11 +385,11 @@ impl Leader {
             contact.next_table = if is_complete { 0 } else { table + 1 };
         }
         if contact.next_table > 0 {
-            contact.send_heartbeat(cx, region);
+            contact.send_heartbeat(cx, region, catch_up.return_id());
         }
     }
 
-    pub fn status(&self, cx: &Context) -> RegionStatus {
+    pub fn status(&self, cx: &Context, catch_up: &CatchUp) -> RegionStatus {
         let state = &cx.view.state;
         let age_ms = |global: &GlobalTable| self.horizon_ages.age_ms(global, cx.trusted_ms());
         let (no_contact, no_load) = (Contact::default(), PeerLoad::default());
@@ -392,6 +410,7 @@ impl Leader {
                 },
                 error: contact.error.clone(),
                 silent_ms: contact.silent_us / 1000,
+                is_awaited: catch_up.awaits(state, &peer.name),
                 lag_ms: behind.map(|(g, _)| age_ms(g)).fold(load.lag_ms, u64::max),
                 backlog_bytes: load.backlog_bytes,
                 clock_offset_ms: contact.clock_offset_ms,
@@ -416,7 +435,7 @@ impl Contact {
         self.heartbeat.as_ref().is_some_and(|h| h.token == token)
     }
 
-    fn send_heartbeat(&mut self, cx: &mut Context, region: &str) {
+    fn send_heartbeat(&mut self, cx: &mut Context, region: &str, return_id: u64) {
         if self.heartbeat.is_some() {
             return;
         }
@@ -441,7 +460,10 @@ impl Contact {
                 })
             });
         let (tables, queries) = shared.take(HEARTBEAT_TABLES_MAX).unzip();
-        let request = Request::Status(StatusRequest { tables: queries });
+        let request = Request::Status(StatusRequest {
+            tables: queries,
+            return_id,
+        });
         self.heartbeat = Some(Heartbeat {
             token: send(cx, region, request),
             sent_at_us: cx.now.mono_us,

@@ -21,11 +21,13 @@
 //! | `receiver` | Writes the rows that peers send, and computes digests for their comparisons. |
 //! | `responder` | Responds to the requests of peers that concern the metadata. |
 //! | `leader`, `plan`, `summary` | The control loop of the metadata leader. |
+//! | `catch_up` | Keeps clients away after an outage, until the peers have delivered. |
 //! | `refusals`, `removal` | Detects peers that write no rows, and decides on removals. |
 //! | `validate` | Checks the rows, members and definitions that peers supply. |
 //! | `replicas` | Adds and removes replicas at a client's request. |
 //! | [`conflicts`] | The table of versions that lost a conflict. |
 
+mod catch_up;
 pub mod conflicts;
 mod jobs;
 mod leader;
@@ -45,9 +47,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+pub(crate) use self::catch_up::{is_behind_gate, on_gate_request, on_gate_response};
 pub use self::leader::{PeerState, PeerStatus, RegionStatus};
 pub use self::receiver::PeerCounts;
 
+use self::catch_up::CatchUp;
 use self::leader::Leader;
 use self::progress::Resolver;
 use self::receiver::Receiver;
@@ -84,6 +88,7 @@ pub(crate) struct Replicator {
     receiver: Receiver,
     responder: Responder,
     changes: ReplicaChanges,
+    catch_up: CatchUp,
     /// Exists while this reactor leads the metadata of a cluster that has a region.
     leader: Option<Leader>,
     /// The last mark of each peer for which this reactor has proposed a [`SeeMark`].
@@ -95,6 +100,9 @@ pub(crate) struct Replicator {
 impl Replicator {
     pub fn tick(&mut self, cx: &mut Context, meta_client: &mut MetadataClient) {
         self.responder.tick(cx);
+        if cx.config.reactor == 0 {
+            self.catch_up.tick(cx, meta_client);
+        }
         if cx.view.state.regions.name.is_empty() {
             return;
         }
@@ -108,7 +116,8 @@ impl Replicator {
         if !cx.replicas.leads(GroupId::META) {
             self.leader = None;
         } else if is_round {
-            self.leader.get_or_insert_default().round(cx, meta_client);
+            let leader = self.leader.get_or_insert_default();
+            leader.round(cx, meta_client, &self.catch_up);
         }
     }
 
@@ -201,7 +210,7 @@ impl Replicator {
         if self.changes.is_waiting(token) {
             self.changes.on_response(cx, meta_client, token, result);
         } else if let Some(leader) = self.leader.as_mut().filter(|l| l.is_waiting(token)) {
-            leader.on_response(cx, token, result);
+            leader.on_response(cx, &mut self.catch_up, token, result);
         } else {
             self.sender.on_peer_response(cx, token, result);
         }
@@ -247,7 +256,7 @@ impl Replicator {
     }
 
     pub fn status(&self, cx: &Context) -> Option<RegionStatus> {
-        Some(self.leader.as_ref()?.status(cx))
+        Some(self.leader.as_ref()?.status(cx, &self.catch_up))
     }
 
     pub fn counts(&self) -> &BTreeMap<String, PeerCounts> {

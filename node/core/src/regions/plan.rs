@@ -25,6 +25,8 @@ pub(super) struct Facts<'a> {
     pub resolved: u64,
     /// Whether the scan for a member may not be complete.
     pub is_scanning: &'a dyn Fn(u64) -> bool,
+    /// Whether the feeds to a member may not have delivered the changes from before the epoch.
+    pub is_undelivered: &'a dyn Fn(u64) -> bool,
     /// By member: its latest status.
     pub statuses: &'a BTreeMap<u64, TableStatus>,
     pub verdicts: &'a BTreeMap<String, Verdict>,
@@ -117,6 +119,10 @@ fn update_links(next: &mut GlobalTable, global: &GlobalTable, facts: &Facts<'_>)
         // Until a member knows the joining one, it may still purge tombstones that a scan misses.
         link.is_pending &= !is_known(link.member, MemberState::Joining);
         link.is_catching_up &= (facts.is_scanning)(link.member);
+        // After a suspension, the scan has the backlog.
+        if !link.is_catching_up && !(facts.is_undelivered)(link.member) {
+            link.awaited_return = 0;
+        }
         if verdict.must_suspend {
             link.is_suspended = true;
         } else if link.is_suspended && verdict.may_resume {

@@ -31,6 +31,8 @@ const SOLE_INTERVALS: u64 = 12;
 #[derive(Debug, Default)]
 struct Resolution {
     epoch: u64,
+    /// The end of the change log when this leader first saw the epoch.
+    epoch_offset: u64,
     resolved: u64,
     /// The next resolved timestamp, and the offset in the change log that it waits for.
     mark: Option<(u64, u64)>,
@@ -121,19 +123,24 @@ impl Resolution {
         let regions = state.regions.as_ref()?;
         if self.epoch != regions.epoch {
             (self.epoch, self.resolved, self.mark) = (regions.epoch, 0, None);
+            self.epoch_offset = state.logged_bytes;
         }
-        let mut feeds = Vec::new();
+        let (mut feeds, mut undelivered) = (Vec::new(), Vec::new());
         // The offset that all peers have reached, if none of them needs a scan.
         let mut sent = Some(state.logged_bytes);
         for peer in &regions.peers {
             let Some(feed) = state.feed_of(&peer.link) else {
                 sent = None;
+                undelivered.push(peer.link.member);
                 continue;
             };
             let task = sender.task(state.group(), Job::Feed, peer.link.member);
             let task = task.filter(|task| task.run == feed.id);
             let offset = task.map_or(feed.logged_bytes, |task| task.done.offset);
             sent = sent.min((peer.scanned_to >= state.end).then_some(offset));
+            if offset < self.epoch_offset && !active(Mutant::ReportsBacklogDelivered) {
+                undelivered.push(peer.link.member);
+            }
             let behind_ms = task.map(|task| task.behind_ms).filter(|ms| *ms > 0);
             feeds.extend((offset < state.logged_bytes).then(|| FeedReport {
                 member: peer.link.member,
@@ -162,6 +169,7 @@ impl Resolution {
             scanning: scanning.map(|peer| peer.link.member).collect(),
             refusing: refusing.collect(),
             feeds,
+            undelivered,
         })
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 
+use super::leader::links_to;
 use super::validate::{is_valid_member, is_valid_state, replica_definition};
 use super::wire::{Digest, Failure, Request, Response, Status, TableQuery, TableStatus};
 use super::{RESPONSE_TIMEOUT_US, next_token, peer_bytes_max, respond};
@@ -15,7 +16,7 @@ use crate::context::Context;
 use crate::context::io::MetaError;
 use crate::meta::MetaState;
 use crate::meta::records::TableState;
-use crate::meta::regions::{CreateReplica, Leave, RegionChange, RegionHistory};
+use crate::meta::regions::{CreateReplica, Leave, NoteReturn, RegionChange, RegionHistory};
 use crate::meta::wire::{Change, MetaRejection, Outcome};
 use crate::meta_client::MetadataClient;
 
@@ -74,6 +75,7 @@ impl Responder {
             return Err(Failure::busy());
         }
         let change = change_of(cx, &region, &request)?;
+        let barrier = barrier_of(&cx.view.state, &region, &request);
         let (number, deadline_us) = (
             next_token(&mut cx.outbox),
             cx.now.mono_us + RESPONSE_TIMEOUT_US,
@@ -89,7 +91,7 @@ impl Responder {
             bytes,
         };
         self.pending.insert(number, pending);
-        let change = change.unwrap_or(Change::Barrier(true));
+        let change = change.unwrap_or(barrier);
         meta_client.request_for_regions(cx, number, change, deadline_us);
         Ok(())
     }
@@ -171,6 +173,18 @@ fn change_of(cx: &Context, region: &str, request: &Request) -> Result<Option<Cha
     })
 }
 
+/// Returns the change that the view must reach before the response to a request that only reads.
+fn barrier_of(state: &MetaState, region: &str, request: &Request) -> Change {
+    let known = state.regions.peer(region).map_or(0, |peer| peer.return_id);
+    match request {
+        Request::Status(status) if status.return_id != 0 && status.return_id != known => {
+            let (region, id) = (region.to_owned(), status.return_id);
+            RegionChange::NoteReturn(NoteReturn { region, id }).into()
+        }
+        _ => Change::Barrier(true),
+    }
+}
+
 fn malformed() -> Failure {
     Failure::new("the request for a replica is malformed")
 }
@@ -224,11 +238,15 @@ fn read(cx: &Context, pending: &Pending) -> Result<Response, Failure> {
             }
             let history = state.regions.history_for(&pending.region);
             let history = history.unwrap_or_default();
+            let is_delivered =
+                links_to(state, &pending.region).all(|(_, link)| link.awaited_return == 0);
+            let peer = state.regions.peer(&pending.region).filter(|_| is_delivered);
             Ok(Response::Status(Status {
                 wall_ms: cx.now.wall_ms,
                 tables,
                 latest: history.latest(),
                 seen: history.seen,
+                delivered_return: peer.map_or(0, |peer| peer.return_id),
             }))
         }
         _ => Err(Failure::new("the request does not concern the metadata")),

@@ -48,6 +48,8 @@ pub(super) struct Summary {
     pub resolved: BTreeMap<u64, u64>,
     /// The pairs of table and member whose scan may not be complete.
     pub scanning: BTreeSet<(u64, u64)>,
+    /// The pairs whose feeds may not have delivered the changes from before the epoch.
+    pub undelivered: BTreeSet<(u64, u64)>,
     pub peers: BTreeMap<String, PeerLoad>,
     /// By table and member.
     refusals: BTreeMap<(u64, u64), Refusal>,
@@ -130,6 +132,9 @@ impl Reports {
             summary
                 .scanning
                 .extend(scanning.map(|peer| (group.table, peer.id)));
+            let members = global.peers().map(|peer| peer.id);
+            let behind = members.filter(|id| current.is_none_or(|r| r.undelivered.contains(id)));
+            (summary.undelivered).extend(behind.map(|member| (group.table, member)));
             if let Some(report) = report {
                 summary.add(group, global, report);
             }

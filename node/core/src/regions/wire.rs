@@ -138,6 +138,9 @@ pub struct RangeDigest {
 pub struct StatusRequest {
     #[prost(message, repeated, tag = "1")]
     pub tables: Vec<TableQuery>,
+    /// Not 0 while the sender awaits its backlog after an outage. Each return has another id.
+    #[prost(fixed64, tag = "2")]
+    pub return_id: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -247,6 +250,9 @@ pub struct Status {
     /// The mark of the asking region that the responder has stored.
     #[prost(message, optional, tag = "4")]
     pub seen: Option<RegionMark>,
+    /// The [`StatusRequest::return_id`] whose backlog the responder has delivered, or 0.
+    #[prost(fixed64, tag = "5")]
+    pub delivered_return: u64,
 }
 
 /// A member's committed state. It is empty if the member has nothing to tell the sender yet.

@@ -51,7 +51,8 @@ pub fn classify_outcomes<T>(
                 error @ (api::Error::Throttled(_)
                 | api::Error::ThrottledBy(_)
                 | api::Error::CapacityExceeded(_)
-                | api::Error::Unavailable(_)),
+                | api::Error::Unavailable(_)
+                | api::Error::RegionCatchingUp),
             ) => {
                 rejection = Some(error);
                 BatchOutcome::Unprocessed

@@ -85,6 +85,7 @@ fn is_retryable(error: &Error) -> bool {
             | Error::ThrottledBy(_)
             | Error::CapacityExceeded(_)
             | Error::Unavailable(_)
+            | Error::RegionCatchingUp
             | Error::Conflict { .. }
     )
 }

@@ -50,6 +50,15 @@ pub(super) async fn poll(backend: &Backend, poll: FeedPoll, deadline: Instant) -
 /// Reads a partition's applied index with strong consistency. A deposed leader therefore cannot
 /// confirm that a cursor is current.
 async fn barrier(backend: &Backend, cursor: &FeedCursor, deadline: Instant) -> Option<Barrier> {
+    // Without a confirmation, the proxy serves no hits.
+    let table = backend
+        .mailboxes
+        .view()
+        .group(GroupId(cursor.group))
+        .map(|it| it.table);
+    if table.is_some_and(|table| backend.router.is_catching_up(table)) {
+        return None;
+    }
     let rows = Rows::change_log_state(cursor.group);
     let read = backend
         .router

@@ -25,6 +25,7 @@ pub enum ProxyErrorCode {
     CollectionFull = 13,
     LimitExceeded = 14,
     Unavailable = 15,
+    RegionCatchingUp = 16,
 }
 
 /// An [`Error`].
@@ -88,6 +89,7 @@ impl From<Error> for ProxyError {
             Error::CollectionFull => (Code::CollectionFull, none()),
             Error::LimitExceeded(text) => (Code::LimitExceeded, text),
             Error::Unavailable(text) => (Code::Unavailable, text),
+            Error::RegionCatchingUp => (Code::RegionCatchingUp, none()),
             Error::OutcomeUnknown(text) => (Code::OutcomeUnknown, text),
         };
         (wire.code, wire.text) = (code.into(), text);
@@ -131,6 +133,7 @@ impl From<ProxyError> for Error {
             Code::CollectionFull => Error::CollectionFull,
             Code::LimitExceeded => Error::LimitExceeded(wire.text),
             Code::Unavailable => Error::Unavailable(wire.text),
+            Code::RegionCatchingUp => Error::RegionCatchingUp,
         }
     }
 }
@@ -258,6 +261,7 @@ mod tests {
             Error::CollectionFull,
             Error::LimitExceeded(text()),
             Error::Unavailable(text()),
+            Error::RegionCatchingUp,
             Error::OutcomeUnknown(text()),
         ]
     }

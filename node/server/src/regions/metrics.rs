@@ -1,6 +1,7 @@
 //! The metrics of replication between regions.
 //!
-//! Only the metadata leader exports the gauges. Each node counts the rows that it has handled.
+//! Only the metadata leader exports the gauges of the peers. Each node counts the rows that it has
+//! handled.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -30,6 +31,7 @@ pub struct Metrics {
     clock_offset: Gauges,
     removal: Gauges,
     horizon_age: Gauge<f64, AtomicU64>,
+    catching_up: Gauge,
     received_rows: Counters,
     conflicts: Counters,
     divergent_items: Counters,
@@ -105,6 +107,11 @@ impl Metrics {
             self.horizon_age.clone(),
         );
         registry.register(
+            "region_catching_up",
+            "Whether this node rejects requests for global tables because its region has had an outage",
+            self.catching_up.clone(),
+        );
+        registry.register(
             "region_received_rows",
             "Items and tombstones that a peer region has sent",
             self.received_rows.clone(),
@@ -136,7 +143,11 @@ impl Metrics {
         let mut exported = Vec::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let regions = mailboxes.view.load().state.regions.clone();
+            let state = mailboxes.view.load().state.clone();
+            let (gate, now_us) = (&mailboxes.health.region_gate, mailboxes.clock.mono_us());
+            let is_blocked = |table: &u64| gate.blocks(&state, *table, now_us);
+            (self.catching_up).set(state.tables.keys().any(is_blocked).into());
+            let regions = &state.regions;
             if regions.peers.is_empty() && exported.is_empty() {
                 continue;
             }

@@ -22,6 +22,15 @@ use crate::runtime::mailbox::Event;
 /// The size at which a list of conflicts ends, in bytes.
 const CONFLICT_BYTES_MAX: u64 = 1 << 20;
 
+impl Router {
+    /// Whether a table or a global index is closed to clients after an outage of the region.
+    pub(crate) fn is_catching_up(&self, keyspace: u64) -> bool {
+        let (view, now_us) = (self.mailboxes.view.load(), self.mailboxes.clock.mono_us());
+        let gate = &self.mailboxes.health.region_gate;
+        gate.blocks(&view.state, keyspace, now_us)
+    }
+}
+
 #[async_trait::async_trait]
 impl GlobalTables for Router {
     fn regions(&self) -> RegionNames {

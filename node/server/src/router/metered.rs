@@ -138,6 +138,9 @@ impl Metered {
         if caller.class() != RequestClass::Foreground {
             return Ok(None);
         }
+        if demand.shape != Shape::Stream && self.0.is_catching_up(demand.keyspace) {
+            return Err(Error::RegionCatchingUp);
+        }
         let mailboxes = &self.0.mailboxes;
         let quotas = &mailboxes.admission.quotas;
         let opened = quotas.reserve(&mailboxes.view.load().state, demand, self.now_us());

@@ -22,6 +22,8 @@ pub struct Regions {
     pub remove_peer_after: Duration,
     /// The time between comparisons of the items with each peer.
     pub compare_interval: Duration,
+    /// The longest wait for the peers' backlogs after an outage, or `None` for the nodes' default.
+    pub catch_up_timeout: Option<Duration>,
     /// The peers by region name.
     pub peers: BTreeMap<String, PeerSource>,
 }
@@ -78,6 +80,7 @@ impl Regions {
             service: regions.service.unwrap_or_default(),
             remove_peer_after: after.unwrap_or(REMOVE_PEER_AFTER_DEFAULT),
             compare_interval: interval.unwrap_or(COMPARE_INTERVAL_DEFAULT),
+            catch_up_timeout: regions.catch_up_timeout.as_deref().and_then(duration),
             peers: peers.collect(),
         })
     }

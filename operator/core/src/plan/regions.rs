@@ -125,6 +125,8 @@ fn settings(
         peers: peers.into_values().cloned().collect(),
         remove_peer_after_ms: regions.remove_peer_after.as_secs().saturating_mul(1_000),
         compare_interval_ms: regions.compare_interval.as_secs().saturating_mul(1_000),
+        catch_up_timeout_ms: { regions.catch_up_timeout }
+            .map(|timeout| timeout.as_secs().saturating_mul(1_000)),
     };
     (settings, problems)
 }
@@ -204,6 +206,7 @@ mod tests {
             service: kv_crd::Service::default(),
             remove_peer_after: Duration::from_secs(60),
             compare_interval: Duration::from_secs(90),
+            catch_up_timeout: Some(Duration::ZERO),
             peers: { resolved.keys() }
                 .map(|name| (name.clone(), source.clone()))
                 .collect(),
@@ -222,6 +225,7 @@ mod tests {
         let (mut wanted, mut problems) = settings(&regions, &resolved, &known, "own");
         assert_eq!(wanted.remove_peer_after_ms, 60_000);
         assert_eq!(wanted.compare_interval_ms, 90_000);
+        assert_eq!(wanted.catch_up_timeout_ms, Some(0));
         assert_eq!(wanted.peers.remove(0), peer("north", "n"));
         let reason = problems.remove("west").map(|problem| problem.reason);
         assert!(problems.is_empty(), "{problems:?}");

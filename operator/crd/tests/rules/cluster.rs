@@ -479,6 +479,7 @@ fn each_rule_of_regions_rejects_its_case() {
         with_peers("{name: west, clusterRef: {name: ../c}}"),
         in_region("{name: east, removePeerAfter: 59s}"),
         in_region("{name: east, compareInterval: 59s}"),
+        in_region("{name: east, catchUpTimeout: never}"),
     ];
     let mut broken = Vec::from(broken.map(|spec| (spec, None)));
     broken.push((spec(3), Some(with_peers(&peer(0)))));

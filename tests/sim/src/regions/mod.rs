@@ -16,6 +16,7 @@
 //! - `intents`: checks that replicated writes wait for transactions.
 //! - `convergence`: the checks at the end of a run.
 //! - `rollback`: then starts one region from older disks.
+//! - `outage`: or then lets one region fail and return.
 //! - `neighbor`: a second region for other scenarios.
 
 mod admin;
@@ -24,6 +25,7 @@ mod convergence;
 mod intents;
 mod links;
 mod neighbor;
+mod outage;
 mod rollback;
 mod script;
 mod versions;
@@ -213,6 +215,8 @@ pub(crate) fn run(options: Options) -> Outcome {
     let mut result = globe.run();
     if result.is_ok() && options.seed % 4 == 1 {
         result = globe.roll_back(options);
+    } else if result.is_ok() && options.seed % 4 == 3 {
+        result = globe.run_outage(options.seed / 4);
     }
     let failure = result.err();
     let failure = failure.map(|why| format!("at {} ms: {why}", globe.at_us / 1000));

@@ -13,7 +13,7 @@ use crate::meta::wire::{Change, CreateTable, MetaRejection, SetAutoScaling};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct RegionCommand {
-    #[prost(oneof = "RegionChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "RegionChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub kind: Option<RegionChange>,
 }
 
@@ -43,6 +43,8 @@ pub enum RegionChange {
     AdvanceHistories(AdvanceHistories),
     #[prost(message, tag = "11")]
     SeeMark(SeeMark),
+    #[prost(message, tag = "12")]
+    NoteReturn(NoteReturn),
 }
 
 impl From<RegionChange> for Change {
@@ -68,6 +70,15 @@ pub struct PeerSilence {
     pub region: String,
     #[prost(uint64, tag = "2")]
     pub silent_ms: u64,
+}
+
+/// Records that a peer has returned from an outage, and awaits its backlog.
+#[derive(Clone, PartialEq, Message)]
+pub struct NoteReturn {
+    #[prost(string, tag = "1")]
+    pub region: String,
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
 }
 
 /// Creates a table as a joining member. The outcome's value is the member's id, which is that of an
@@ -150,6 +161,7 @@ impl Edit<'_> {
             Some(RegionChange::RecordSilence(silence)) => {
                 self.edit_peer(&silence.region, |peer| peer.silent_ms = silence.silent_ms)
             }
+            Some(RegionChange::NoteReturn(note)) => self.note_return(note),
             Some(RegionChange::RemovePeer(region)) => self.remove_peer(region),
             Some(RegionChange::CreateReplica(replica)) => self.create_replica(replica),
             Some(RegionChange::MergeMember(merge)) => self.merge_member(merge),
@@ -208,6 +220,7 @@ impl Edit<'_> {
             let known = current.peer(&peer.name);
             let known = known.filter(|known| known.cluster_id == peer.cluster_id);
             peer.silent_ms = known.map_or(0, |known| known.silent_ms);
+            peer.return_id = known.map_or(0, |known| known.return_id);
             peer.history = known.and_then(|known| known.history.clone());
             let known = known.filter(|known| known.ca_bundle == peer.ca_bundle);
             peer.learned_ca = known.map_or_else(String::new, |known| known.learned_ca.clone());
@@ -271,6 +284,27 @@ impl Edit<'_> {
         edit(peer);
         if regions != *self.state.regions {
             self.set(Record::Regions(regions));
+        }
+        Ok(0)
+    }
+
+    fn note_return(&mut self, note: &NoteReturn) -> Result<u64> {
+        let peer = self.state.regions.peer(&note.region);
+        if peer.is_some_and(|peer| peer.return_id == note.id) {
+            return Ok(0);
+        }
+        self.edit_peer(&note.region, |peer| peer.return_id = note.id)?;
+        let tables: Vec<Table> = self.tables_shared_with(&note.region).cloned().collect();
+        for table in tables {
+            let mut global = table.global.as_deref().cloned().unwrap_or_default();
+            let is_returning = |m: &&TableMember| m.region == note.region;
+            let returning: Vec<u64> = global.peers().filter(is_returning).map(|m| m.id).collect();
+            for link in &mut global.links {
+                if returning.contains(&link.member) {
+                    link.awaited_return = note.id;
+                }
+            }
+            self.set_global(table, global);
         }
         Ok(0)
     }

@@ -7,7 +7,7 @@
 //! | `schema` | The registers through which indexes, TTL and streams follow a table. |
 //! | `commands` | The commands that change these records. |
 //! | `history` | The marks by which regions notice a rollback or a copy. |
-//! | `reports` | What partition leaders report about their replication. |
+//! | `reports` | What nodes tell each other about their replication. |
 
 mod commands;
 mod history;
@@ -19,13 +19,13 @@ mod schema;
 mod tests;
 
 pub use commands::{
-    CreateReplica, GlobalUpdate, GlobalUpdates, LearnCa, Leave, MergeMember, PeerSilence,
-    ReconcileSchema, RegionChange, RegionCommand,
+    CreateReplica, GlobalUpdate, GlobalUpdates, LearnCa, Leave, MergeMember, NoteReturn,
+    PeerSilence, ReconcileSchema, RegionChange, RegionCommand,
 };
 pub use history::{AdvanceHistories, HistoryError, PeerMarks, RegionHistory, RegionMark, SeeMark};
 pub use records::{
     CONFLICTS_TABLE, GlobalTable, Link, MEMBERS_MAX, MemberState, PEERS_MAX, Peer, Regions,
     TableMember,
 };
-pub use reports::{FeedReport, PartitionReport, RegionReport};
+pub use reports::{FeedReport, GateLease, PartitionReport, RegionReport};
 pub use schema::SchemaRegister;

@@ -14,6 +14,8 @@ pub const MEMBERS_MAX: usize = 256;
 pub const CONFLICTS_TABLE: &str = "\u{1}conflicts";
 /// The default for how long a peer may be silent before it is removed, in ms.
 const REMOVE_AFTER_MS: u64 = 168 * 3600 * 1000;
+/// The default for how long a region waits for the backlogs of its peers, in ms.
+const CATCH_UP_TIMEOUT_MS: u64 = 15 * 60 * 1000;
 
 /// The region of this cluster, and the regions with which it can share tables.
 #[derive(Clone, PartialEq, Message)]
@@ -29,6 +31,9 @@ pub struct Regions {
     /// The interval between comparisons with each peer, in ms. 0 means 24 hours.
     #[prost(uint64, tag = "4")]
     pub compare_interval_ms: u64,
+    /// The longest wait for the peers' backlogs after an outage, in ms. `None` means 15 minutes.
+    #[prost(uint64, optional, tag = "5")]
+    pub catch_up_timeout_ms: Option<u64>,
 }
 
 /// Another region. The core uses only its name and its silence. The runtime needs the rest.
@@ -54,6 +59,9 @@ pub struct Peer {
     /// `None` until the two regions have shared a table.
     #[prost(message, optional, tag = "7")]
     pub history: Option<RegionHistory>,
+    /// The id of the peer's latest return from an outage, or 0.
+    #[prost(fixed64, tag = "8")]
+    pub return_id: u64,
 }
 
 impl Regions {
@@ -67,6 +75,12 @@ impl Regions {
             0 => REMOVE_AFTER_MS,
             set => set,
         }
+    }
+
+    /// Returns the longest wait for the peers' backlogs after an outage, in µs.
+    pub fn catch_up_max_us(&self) -> u64 {
+        let timeout_ms = self.catch_up_timeout_ms.unwrap_or(CATCH_UP_TIMEOUT_MS);
+        timeout_ms.saturating_mul(1000)
     }
 }
 
@@ -122,6 +136,10 @@ pub struct Link {
     /// Whether the scan that follows a suspension is still running.
     #[prost(bool, tag = "8")]
     pub is_catching_up: bool,
+    /// The [`Peer::return_id`] for which the member awaits its backlog, or 0. A new value begins an
+    /// epoch, and the backlog consists of the changes before that.
+    #[prost(fixed64, tag = "9")]
+    pub awaited_return: u64,
 }
 
 /// The replication state of a table. A table keeps it after it has lost its last peer, because its

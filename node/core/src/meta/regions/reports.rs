@@ -1,4 +1,5 @@
-//! The reports from which the metadata leader derives resolved timestamps, lag and backlog.
+//! The reports from which the metadata leader derives resolved timestamps, lag and backlog, and
+//! the message by which a node inherits an open gate.
 
 use prost::Message;
 
@@ -40,6 +41,9 @@ pub struct PartitionReport {
     /// The members that keep responding that they could not write the partition's rows.
     #[prost(fixed64, repeated, tag = "8")]
     pub refusing: Vec<u64>,
+    /// The members whose feed has not delivered all changes from before the epoch.
+    #[prost(fixed64, repeated, tag = "9")]
+    pub undelivered: Vec<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -52,4 +56,18 @@ pub struct FeedReport {
     /// The age of the oldest of them, in ms.
     #[prost(uint64, tag = "3")]
     pub lag_ms: u64,
+}
+
+/// Asks another node whether it may serve global tables, or responds that it may.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct GateLease {
+    /// Identifies the start of the asking node.
+    #[prost(fixed64, tag = "1")]
+    pub nonce: u64,
+    /// By the monotonic clock of the asking node, in µs.
+    #[prost(uint64, tag = "2")]
+    pub asked_at_us: u64,
+    /// In a response, for how long the gate stays open unless it is extended, in µs.
+    #[prost(uint64, tag = "3")]
+    pub left_us: u64,
 }

@@ -87,6 +87,7 @@ impl NodeControl {
             clock_offset_ms: peer.clock_offset_ms,
             table_count,
             tables,
+            is_awaited: peer.is_awaited,
         }
     }
 
@@ -227,6 +228,7 @@ fn settings_of(regions: &Regions) -> RegionSettings {
         peers: peers.collect(),
         remove_peer_after_ms: regions.remove_after_ms,
         compare_interval_ms: regions.compare_interval_ms,
+        catch_up_timeout_ms: regions.catch_up_timeout_ms,
     }
 }
 
@@ -287,6 +289,7 @@ fn validate(settings: RegionSettings, cluster_id: &str) -> Result<Regions, Contr
         peers,
         remove_after_ms: settings.remove_peer_after_ms,
         compare_interval_ms: settings.compare_interval_ms,
+        catch_up_timeout_ms: settings.catch_up_timeout_ms,
     })
 }
 
@@ -340,6 +343,7 @@ mod tests {
             peers: vec![peer("north"), peer("west")],
             remove_peer_after_ms: 0,
             compare_interval_ms: 60_000,
+            catch_up_timeout_ms: Some(0),
         };
         assert_eq!(settings_of(&validate(valid.clone(), "own").unwrap()), valid);
         type Damage = fn(&mut RegionPeer);

@@ -13,7 +13,8 @@ use crate::model::regions::peer_state;
 use crate::plan::regions::{PeerProblem, other_name};
 
 /// The reasons of a condition that does not hold, most serious first.
-const PROBLEMS: [Reason; 5] = [
+const PROBLEMS: [Reason; 6] = [
+    Reason::RegionCatchingUp,
     Reason::RegionRolledBack,
     Reason::RegionMisconfigured,
     Reason::RegionInUse,
@@ -101,7 +102,10 @@ impl RegionsReport {
     pub(super) fn degraded(&self) -> Option<ConditionUpdate> {
         let misses_writes = |peer: &PeerStatus| peer.tables > 0 && is_down(peer.state);
         let is_degraded = match self.ready.reason {
-            Reason::RegionRolledBack | Reason::RegionMisconfigured | Reason::RegionInUse => true,
+            Reason::RegionCatchingUp
+            | Reason::RegionRolledBack
+            | Reason::RegionMisconfigured
+            | Reason::RegionInUse => true,
             Reason::RegionUnreachable => self.peers.iter().any(misses_writes),
             _ => false,
         };
@@ -131,6 +135,12 @@ fn peer_status(
     };
     let reported = reported.unwrap_or(&absent);
     let (reason, message) = match problem {
+        _ if reported.is_awaited => {
+            let message = "this region has had an outage, and serves no global table until that \
+                           region has delivered its backlog; to serve stale items instead, set \
+                           spec.regions.catchUpTimeout: 0s";
+            (Some(Reason::RegionCatchingUp), Some(message.to_owned()))
+        }
         Some(problem) => (Some(problem.reason), Some(problem.message.clone())),
         None if state == PeerState::Up => (None, None),
         None if state == PeerState::Diverged => {

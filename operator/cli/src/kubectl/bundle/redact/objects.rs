@@ -37,7 +37,7 @@ static PLAIN: Names = Names::new(
      replicas restartedAt restoreId role rotatedAt sasl schedule service since size soak start
      state stream streamArn streamsEndpoint table tableArn tableClass tableId tableName tableStatus
      tables time timeAttribute timeToLive timeout topic transferUrls url verifiedTime
-     verifyInterval version writePolicy zones audience roleArn sessionDuration",
+     verifyInterval version writePolicy zones audience roleArn sessionDuration catchUpTimeout",
 );
 
 /// The fields that hold only labels, quantities or scheduling rules. They are kept whole.
