@@ -239,9 +239,9 @@ def test_wait_for_a_backlog_is_shown_and_can_be_ended(tmp_path):
     world.links[east.name, west.name].cut()
     put(east, "missed", by="east")
     west.start()
-    assert east.name in west.wait_for_condition("Degraded", "True", "RegionCatchingUp")
-    assert "catchUpTimeout" in west.regions()
     eventually("the metric", lambda: west.metric("ringkv_region_catching_up") == [1], 30, every=0.5)
+    assert east.name in west.wait_for_condition("Degraded", "True", "RegionCatchingUp")
+    eventually("the command shows the wait", lambda: "catchUpTimeout" in west.regions(), 30, every=0.5)
     item = {"TableName": TABLE, "Key": key("missed")}
     calls = {
         "GetItem": item,
