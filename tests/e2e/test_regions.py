@@ -193,7 +193,9 @@ def test_returning_region_undoes_no_write_of_its_peer(tmp_path, outage, log_resu
         client = RawClient(west.urls()[0])
         while pending and not stopping.is_set():
             try:
-                client.call("UpdateItem", TableName=TABLE, Key=key(pending[-1]), UpdateExpression="SET seen = :t", ExpressionAttributeValues={":t": {"BOOL": True}})
+                client.call(
+                    "UpdateItem", TableName=TABLE, Key=key(pending[-1]), UpdateExpression="SET seen = :t", ExpressionAttributeValues={":t": {"BOOL": True}}
+                )
                 pending.pop()
             except FAILURES:
                 time.sleep(0.02)
