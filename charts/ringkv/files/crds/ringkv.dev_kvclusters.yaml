@@ -2620,6 +2620,10 @@ spec:
               regions:
                 description: 'Region of this cluster, and the regions with which it shares global tables. Adding this field restarts the nodes, one at a time. It cannot be removed while it lists peers. Default: unset, so all tables are regional.'
                 properties:
+                  catchUpTimeout:
+                    description: 'After an outage of this region, the longest time for which it rejects requests for the items of global tables while it catches up with its peers, such as `1h`. A change also applies to a wait in progress. With `0s`, the region serves stale items at once, and an update of such an item overwrites the newer version in all regions. Default: 15m.'
+                    maxLength: 16
+                    type: string
                   compareInterval:
                     description: 'Time from the end of one comparison of this region''s items with a peer to the start of the next, such as `12h`. A comparison reads all global tables in both regions, and repairs differences. Minimum: 1m. Default: 24h.'
                     maxLength: 16
@@ -3072,6 +3076,9 @@ spec:
             - fieldPath: .regions
               message: compareInterval must be a duration of at least 1m, such as 12h
               rule: '!has(self.regions) || !has(self.regions.compareInterval) || self.regions.compareInterval.matches(''^(0|(([0-9]+[.]?[0-9]*|[.][0-9]+)(ns|us|ms|s|m|h))+)$'') && duration(self.regions.compareInterval) >= duration(''1m'') && duration(self.regions.compareInterval) <= duration(''999999h'')'
+            - fieldPath: .regions
+              message: catchUpTimeout must be a duration, such as 15m or 0s
+              rule: '!has(self.regions) || !has(self.regions.catchUpTimeout) || self.regions.catchUpTimeout.matches(''^(0|(([0-9]+[.]?[0-9]*|[.][0-9]+)(ns|us|ms|s|m|h))+)$'') && duration(self.regions.catchUpTimeout) >= duration(''0s'') && duration(self.regions.catchUpTimeout) <= duration(''999999h'')'
             - fieldPath: .backup
               message: location.url must be s3://bucket, s3://bucket/prefix or file:///directory
               rule: '!has(self.backup) || !has(self.backup.location) || !has(self.backup.location.url) || self.backup.location.url.matches(''^(s3://[a-z0-9][-a-z0-9.]*(/[^?# ]*)?|file:///[^?# ]+)$'')'
