@@ -8,6 +8,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from harness.backups import put_all
 from harness.client import create_table
+from harness.metrics import scrape
 from harness.wait import eventually
 from test_copies import DETECTION_SECONDS, WRONG_IDENTITY, items, snapshot_volumes, start_node
 from test_leaderless import TABLE as LEADERLESS
@@ -54,6 +55,7 @@ def restart(rides, name):
     node = start_node(rides, name)
     eventually(f"{name} serves without a registration", lambda: "node_unregistered" in node.output(), 60)
     eventually(f"{name} is ready", lambda: probe(rides, name, "/readyz")[0] == 200, 30)
+    assert "\nringkv_node_registered 0\n" in scrape(rides, name)
     return node
 
 

@@ -100,9 +100,7 @@ pub struct KvClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub background: Option<Background>,
 
-    /// How a leader proves that a strongly consistent read is current. `Lease` needs no message,
-    /// but assumes that no machine's monotonic clock stands still, as that of a paused virtual
-    /// machine can. `Quorum` asks a majority of the replicas, and trusts no clock. Default: Lease.
+    /// How a leader proves that a strongly consistent read is current.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistent_reads: Option<ConsistentReads>,
 
@@ -445,7 +443,9 @@ pub struct Background {
     pub guaranteed_share_percent: Option<i32>,
 }
 
-/// How a leader proves that a strongly consistent read is current.
+/// How a leader proves that a strongly consistent read is current. `Lease` needs no message,
+/// but assumes that no machine's monotonic clock stands still, as that of a paused virtual
+/// machine can. `Quorum` asks a majority of the replicas, and trusts no clock. Default: Lease.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 pub enum ConsistentReads {
     /// With a lease, which is timed by its monotonic clock.
@@ -586,8 +586,7 @@ impl Day {
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Storage {
-    /// Whether volumes are kept (`Retain`) or deleted (`Delete`) when their node is removed or the
-    /// `KvCluster` is deleted. Default: Retain.
+    /// Retention policy for the volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<StoragePolicy>,
     /// Size of each node's volume, as a quantity such as `10Gi`. A larger size expands the volumes
@@ -662,7 +661,9 @@ pub struct Growth {
     pub step: Option<String>,
 }
 
-/// Retention policy for the volume of a removed node.
+/// Whether volumes are kept (`Retain`) or deleted (`Delete`) when their node is removed or the
+/// `KvCluster` is deleted. The volume of a node that was damaged or marked as failed stays until
+/// the `KvCluster` is deleted. Default: Retain.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 pub enum StoragePolicy {
     /// The volume is kept until an administrator deletes it.

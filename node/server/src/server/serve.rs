@@ -323,6 +323,7 @@ async fn monitor(
         metrics.background.update(reactors.await);
         let reactors = mailboxes.inspect(|reactor| reactor.leaderless_status());
         metrics.quorum.update(&reactors.await);
+        metrics.set_registered(control.is_registered(&mailboxes.view()));
         metrics.set_queued_events(mailboxes.queued_events());
         mailboxes.events.tick(&mailboxes.admission);
         proxy_service::expire_rings(&mailboxes);

@@ -54,6 +54,7 @@ pub struct NodeMetrics {
     queued_events: IntGauge,
     suspects: IntGauge,
     starts: IntGauge,
+    registered: IntGauge,
     pub background: BackgroundMetrics,
     pub quorum: QuorumMetrics,
     #[cfg(feature = "next")]
@@ -279,6 +280,11 @@ impl NodeMetrics {
             "Number of times that this node has started with its data directory",
             &self.starts,
         );
+        register_gauge(
+            "node_registered",
+            "1 if the cluster metadata has registered this start of the node, and otherwise 0",
+            &self.registered,
+        );
         let mut bytes = |name: &str, help: &str, gauge: &IntGauge| {
             registry.register_with_unit(name, help, Unit::Bytes, gauge.clone())
         };
@@ -313,6 +319,10 @@ impl NodeMetrics {
 
     pub fn set_starts(&self, times: u64) {
         self.starts.set(times);
+    }
+
+    pub fn set_registered(&self, is_registered: bool) {
+        self.registered.set(u64::from(is_registered));
     }
 
     pub fn update(&self, reports: &[Report], space: Option<Space>) {

@@ -168,11 +168,17 @@ impl NodeControl {
         if self.mailboxes.describes_original(&view) {
             return Some("the adoption of this copy is not complete yet");
         }
-        match view.node(self.node) {
-            Some(node) if node.incarnation == self.incarnation => None,
-            _ if view.admitted_nodes.contains(&self.node) => None,
-            _ => Some("this node has not registered its latest start with the metadata leader yet"),
+        if !self.is_registered(&view) && !view.admitted_nodes.contains(&self.node) {
+            return Some(
+                "this node has not registered its latest start with the metadata leader yet",
+            );
         }
+        None
+    }
+
+    /// Whether `view` has registered this start of the node.
+    pub fn is_registered(&self, view: &View) -> bool {
+        (view.node(self.node)).is_some_and(|node| node.incarnation == self.incarnation)
     }
 }
 

@@ -136,9 +136,10 @@ fn peer_status(
     let reported = reported.unwrap_or(&absent);
     let (reason, message) = match problem {
         _ if reported.is_awaited => {
-            let message = "this region has had an outage, and serves no global table until that \
-                           region has delivered its backlog; to serve stale items instead, set \
-                           spec.regions.catchUpTimeout: 0s";
+            let message = "this peer has not yet delivered the writes that the local region missed \
+                           in its outage, so global tables are not served; \
+                           spec.regions.catchUpTimeout: 0s ends the wait, but updates of stale \
+                           items then overwrite newer ones";
             (Some(Reason::RegionCatchingUp), Some(message.to_owned()))
         }
         Some(problem) => (Some(problem.reason), Some(problem.message.clone())),
