@@ -80,8 +80,8 @@ KINDS = {
     *(f"log/{name}" for name in ("LOCK", "N.raftlog", "N.rewrite", "spare.N", "synced")),
     *(f"log/checkpoint/{name}" for name in ("LOCK", "N.raftlog", "N.rewrite", "synced")),
 }
-#: Work that a crash has interrupted, and a log that was set aside.
-LEFTOVERS = ("staging/7/0.sst", "scratch/7", "log.damaged/7.raftlog")
+#: Work that a crash has interrupted.
+LEFTOVERS = ("staging/7/0.sst", "scratch/7")
 KINDS |= {re.sub(r"\d+", "N", path) for path in LEFTOVERS}
 #: The node must notice each fault in these.
 VITAL = {"identity", "engine/CURRENT", "engine/MANIFEST-N", "engine/N.sst", "log/N.raftlog"}

@@ -6,13 +6,14 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from harness.backups import put_all
+from harness.backups import error_of, put_all
 from harness.client import create_table
 from harness.metrics import scrape
 from harness.wait import eventually
 from test_copies import DETECTION_SECONDS, WRONG_IDENTITY, items, snapshot_volumes, start_node
 from test_leaderless import TABLE as LEADERLESS
 from test_leaderless import create as create_leaderless
+from test_log_events import find
 from test_readiness import probe
 
 pytestmark = pytest.mark.part("recovery")
@@ -34,8 +35,8 @@ def readable(client, table, keys):
         return [key for key, found in zip(keys, pool.map(is_found, keys), strict=True) if found]
 
 
-def lose_metadata_quorum(rides, voters):
-    """Fills two tables, and kills the first nodes, which a new cluster makes its metadata voters."""
+def start_with_tables(rides):
+    """Fills two tables and stops the operator. Returns the metadata voters, and the other nodes."""
     rides.start()
     create_table(rides.client(), TABLE)
     create_leaderless(rides.client())
@@ -44,10 +45,17 @@ def lose_metadata_quorum(rides, voters):
     # Every node must have heard of the tables.
     for name in rides.names:
         rides.client(name, retries=5).describe_table(TableName=LEADERLESS)
+    rides.wait_for_condition("Progressing", "False")
     rides.kill_operator()
-    for name in rides.names[:voters]:
+    added, removed = ({line["node"] for line in find(rides, event, table="(metadata)")} for event in ("replica_added", "replica_removed"))
+    voters = sorted((set(rides.names[:3]) | added) - removed)
+    assert len(voters) == 3
+    return voters, [name for name in rides.names if name not in voters]
+
+
+def kill(rides, names):
+    for name in names:
         rides.kill_node(name)
-    return rides.names[voters:]
 
 
 def restart(rides, name):
@@ -61,7 +69,9 @@ def restart(rides, name):
 
 def test_partitions_serve_after_restarts_without_a_metadata_quorum(cluster):
     rides = cluster(nodes=6)
-    running = lose_metadata_quorum(rides, voters=2)
+    voters, others = start_with_tables(rides)
+    down, running = voters[:2], [voters[2], *others]
+    kill(rides, down)
     before = {table: readable(rides.client(running[0]), table, ITEMS) for table in (TABLE, LEADERLESS)}
     assert all(before.values())
     for name in running:
@@ -70,10 +80,10 @@ def test_partitions_serve_after_restarts_without_a_metadata_quorum(cluster):
         for table, keys in before.items():
             assert readable(client, table, keys) == keys
             put_all(client, table, [key | {"writer": {"S": name}} for key in keys])
-    for name in rides.names[:2]:
+    for name in down:
         start_node(rides, name)
     client = rides.client(running[0], retries=10)
-    eventually("the metadata has a quorum", lambda: probe(rides, rides.names[0], "/readyz")[0] == 200, 60)
+    eventually("the metadata has a quorum", lambda: probe(rides, down[0], "/readyz")[0] == 200, 60)
     create_table(client, "later")
     for table, keys in before.items():
         assert readable(client, table, ITEMS) == ITEMS
@@ -83,7 +93,8 @@ def test_partitions_serve_after_restarts_without_a_metadata_quorum(cluster):
 
 def test_old_volume_is_rejected_while_all_metadata_voters_are_down(cluster):
     rides = cluster(nodes=6)
-    running = lose_metadata_quorum(rides, voters=3)
+    voters, running = start_with_tables(rides)
+    kill(rides, voters)
     keys = readable(rides.client(running[0]), LEADERLESS, ITEMS)
     restore = snapshot_volumes(rides)
     nodes = [restart(rides, name) for name in running]
@@ -95,3 +106,15 @@ def test_old_volume_is_rejected_while_all_metadata_voters_are_down(cluster):
     outdated = start_node(rides, running[0])
     assert outdated.wait(60) == WRONG_IDENTITY, outdated.output()
     assert "is an old copy" in outdated.output()
+
+
+def test_node_that_missed_the_deletion_of_a_table_learns_of_it_from_a_peer(cluster):
+    rides = cluster(nodes=6)
+    voters, (absent, witness, _) = start_with_tables(rides)
+    rides.kill_node(absent)
+    client = rides.client(witness, retries=5)
+    client.delete_table(TableName=TABLE)
+    client.get_waiter("table_not_exists").wait(TableName=TABLE, WaiterConfig={"Delay": 1})
+    kill(rides, voters)
+    restart(rides, absent)
+    assert error_of(rides.client(absent).put_item, TableName=TABLE, Item=ITEMS[0])[0] == "ResourceNotFoundException"

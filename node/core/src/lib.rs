@@ -11,6 +11,7 @@
 //! | `reporting` | Reports of load, size and health to the metadata leader. |
 //! | [`rollback`] | Detects that the node has started from an old copy of its disk. |
 //! | `view_log` | Keeps the view on the disk, for a restart without a metadata quorum. |
+//! | `peer_views` | Gets a later view from a peer after such a restart. |
 //! | [`leaderless`] | Quorum reads and writes, hints and anti-entropy, for leaderless tables. |
 //! | `replica` | The lifecycle of replicas: splits, snapshots, membership and log truncation. |
 //! | `changefeed` | The consumers of the change log (indexes and streams), and TTL. |
@@ -59,6 +60,7 @@ mod meta_client;
 mod meta_replica;
 pub mod mutants;
 pub mod partition;
+mod peer_views;
 pub mod reactor;
 pub mod read;
 pub mod regions;

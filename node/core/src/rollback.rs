@@ -240,6 +240,7 @@ impl RollbackCheck {
             nonce: check.nonce,
             known: self.others.get(&from.0).copied(),
             clock: cx.config.health.clock.reading(cx.now.mono_us),
+            revision: cx.view.revision(),
         });
         cx.send(from, Target::Reactor(0), Lane::Small, response);
     }

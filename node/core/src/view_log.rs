@@ -39,8 +39,8 @@ pub(crate) struct ViewLog {
     waiting: Option<MetaState>,
     /// Whether the latest metadata has not been published.
     is_holding: bool,
-    /// The revision that the start has found, until a later state has been offered.
-    recovered_revision: u64,
+    /// Whether the latest metadata has registered this start, and its revision.
+    rank: (bool, u64),
     /// The index of the last entry.
     index: u64,
     /// The size of the last snapshot, and of the entries after it, in bytes.
@@ -94,7 +94,7 @@ impl ViewLog {
                 views.on_stored(state, page.snapshot.then_some(bytes));
             }
         }
-        views.recovered_revision = views.stored.revision();
+        views.rank = (false, views.stored.revision());
         Ok(views)
     }
 
@@ -103,15 +103,17 @@ impl ViewLog {
         &self.stored
     }
 
-    /// Takes the next state from the local replica or the watch. Returns it if it may be published.
+    /// Takes a state from the local replica, the watch or a peer. Returns it if it is the latest,
+    /// and may be published.
     #[must_use]
     pub fn offer(&mut self, cx: &Context, state: MetaState) -> Option<MetaState> {
         // A state that has registered this start is current. If it has a lower revision, the
         // metadata was restored from an earlier snapshot than this disk.
-        if state.revision() < self.recovered_revision && !cx.is_registered_in(&state) {
+        let rank = (cx.is_registered_in(&state), state.revision());
+        if rank <= self.rank {
             return None;
         }
-        self.recovered_revision = 0;
+        self.rank = rank;
         self.is_holding |= must_be_stored(&state, &self.stored, cx.config.node);
         self.waiting = Some(state.clone());
         (!self.is_holding).then_some(state)
@@ -326,6 +328,7 @@ mod tests {
         let (config, own) = (&node.cx.config, earlier.nodes.get_mut(&1).unwrap());
         (own.incarnation, own.nonce) = (config.incarnation, config.nonce);
         assert!(node.offer(&earlier));
+        assert!(!node.offer(&later), "a peer may still have it");
         node.store_all();
         assert_eq!(node.after_restart().rows(), earlier.rows());
     }

@@ -330,6 +330,10 @@ pub enum PeerMessage {
     StartCheckResponse(StartCheckResponse),
     #[prost(message, tag = "14")]
     DiskMark(crate::meta::wire::DiskMark),
+    #[prost(message, tag = "19")]
+    ViewRequest(MetaWatch),
+    #[prost(message, tag = "20")]
+    ViewPage(MetaEvents),
     #[prost(message, tag = "15")]
     RegionReport(crate::meta::regions::RegionReport),
     #[prost(message, tag = "30")]
@@ -352,7 +356,7 @@ pub enum PeerMessage {
 struct Body {
     #[prost(
         oneof = "PeerMessage",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 26, 27, 28, 29, 30, 31"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 26, 27, 28, 29, 30, 31"
     )]
     kind: Option<PeerMessage>,
 }
@@ -376,6 +380,9 @@ pub struct StartCheckResponse {
     /// Gives the node the time before it takes part in any group.
     #[prost(message, required, tag = "3")]
     pub clock: health::ClockReading,
+    /// The revision of the sender's view.
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
 }
 
 /// Tells a partition's leader that a follower is short of memory for its dedup table and intents.
@@ -541,6 +548,8 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
         (_, Some(15)) => "region-report",
         (_, Some(16)) => "start-check",
         (_, Some(17)) => "start-check-response",
+        (_, Some(19)) => "view-request",
+        (_, Some(20)) => "view-page",
         (_, Some(26)) => "capacity-request",
         (_, Some(27)) => "capacity-response",
         (_, Some(28)) => "replica-request",

@@ -33,9 +33,21 @@ impl World {
         self.use_items(1, &all)?;
         self.run_until(self.at_us + 2 * SECOND);
 
-        let view = self.nodes[0].view.clone();
+        // This node misses the revision in which it is down.
+        let voters = self.nodes[0].view.meta_voters();
+        let absent = self.ids().find(|id| voters.iter().all(|it| it.0 != *id));
+        let absent = absent.expect("six nodes have three voters");
+        self.crash(absent);
+        self.run_until(self.at_us + DETECTION_US);
+
+        let view = self.node(voters[0].0).view.clone();
         let down: Vec<u64> = (view.meta_voters().iter().map(|it| it.0).take(voters_down)).collect();
         down.iter().for_each(|node| self.crash(*node));
+        self.start(absent);
+        self.run_until(self.at_us + RETURNS_WITHIN_US);
+        if self.node(absent).view.revision() < view.revision() {
+            return Err(format!("node {absent} has not received the latest view"));
+        }
         let running: Vec<u64> = self.ids().filter(|node| !down.contains(node)).collect();
         let mut items = all.clone();
         items.retain(|item| {

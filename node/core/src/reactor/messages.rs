@@ -90,7 +90,14 @@ impl Reactor {
             PeerMessage::ChecksumResponse(it) => self.scrubber.on_response(&mut self.cx, it),
             PeerMessage::StartCheck(check) => self.rollback.on_check(&mut self.cx, from, check),
             PeerMessage::StartCheckResponse(response) => {
+                self.peer_views.note_revision(from, response.revision);
                 self.rollback.on_response(&mut self.cx, from, response)
+            }
+            PeerMessage::ViewRequest(it) => self.peer_views.on_request(&mut self.cx, from, &it),
+            PeerMessage::ViewPage(page) => {
+                if let Some(state) = self.peer_views.on_page(&mut self.cx, from, &page) {
+                    self.offer_view(state);
+                }
             }
             PeerMessage::DiskMark(mark) => self.rollback.on_marks(&self.cx, &[mark]),
             PeerMessage::NodeReport(report) => {

@@ -56,6 +56,7 @@ use crate::gateway::ReplayFilter;
 use crate::ids::ReplicaId;
 use crate::leaderless::Leaderless;
 use crate::meta_client::MetadataClient;
+use crate::peer_views::PeerViews;
 use crate::regions::Replicator;
 use crate::replica::flush::FlushPolicy;
 use crate::replica::follower_leases::FollowerLeases;
@@ -87,6 +88,7 @@ pub struct Reactor {
     pub(crate) reporter: Reporter,
     rollback: RollbackCheck,
     views: ViewLog,
+    peer_views: PeerViews,
     scrubber: Scrubber,
     replays: ReplayFilter,
     /// When the last tick ran, in monotonic µs.
@@ -122,6 +124,7 @@ impl Reactor {
                 _ => RollbackCheck::default(),
             },
             views: ViewLog::default(),
+            peer_views: PeerViews::default(),
             cx: Context::new(config, now),
             lifecycle: Lifecycle::new(now),
             snapshots: Snapshots::default(),

@@ -103,6 +103,8 @@ impl Reactor {
             let leader = self.meta_client.meta_leader(&self.cx);
             self.publish_meta_leader(leader.or(self.cx.view.meta_leader));
             self.rollback.tick(&mut self.cx, &self.meta_client);
+            let is_leader_silent = self.meta_client.is_leader_silent(&self.cx);
+            self.peer_views.tick(&mut self.cx, is_leader_silent);
             self.publish_admitted_nodes();
             self.meta_client.register(&mut self.cx);
         }

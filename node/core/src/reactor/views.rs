@@ -43,8 +43,13 @@ impl Reactor {
     }
 
     fn on_metadata(&mut self, state: MetaState) {
-        self.cx.learn_version(state.cluster.cluster_version);
         self.meta_client.latest = state.clone();
+        self.offer_view(state);
+    }
+
+    /// Stores and publishes a state, unless the node has a later one.
+    pub(super) fn offer_view(&mut self, state: MetaState) {
+        self.cx.learn_version(state.cluster.cluster_version);
         if let Some(state) = self.views.offer(&self.cx, state) {
             self.publish(state);
         }
@@ -102,6 +107,9 @@ impl Reactor {
             return;
         }
         if !self.cx.serves_partitions() {
+            if self.peer_views.peer_ahead(&self.cx).is_some() {
+                return;
+            }
             let event = Event::new(Kind::NodeUnregistered, Reason::LeaderUnreachable);
             self.cx
                 .emit(event.with_node(&self.cx.view.state, self.cx.config.node.0));

@@ -78,11 +78,8 @@ impl CatchUp {
         let is_disabled = state.regions.catch_up_max_us() == 0;
         if gate.is_open(now_us) {
             self.wait = None;
-            // An unregistered node accepts no rows from peers, so it depends on one that does.
-            if has_leader || is_disabled || cx.registration.is_complete && has_majorities(cx) {
+            if has_leader || is_disabled || has_majority(cx) {
                 gate.open_until(now_us + OUTAGE_US);
-            } else {
-                ask_other_nodes(cx);
             }
             return;
         }
@@ -201,22 +198,28 @@ pub(crate) fn is_behind_gate(cx: &Context, group: GroupId, forward: &Forward) ->
         && cx.replicas.leads(group)
 }
 
-/// Whether this node reaches a majority of every partition of the global tables. They then accept
-/// the rows of peers, even without the metadata.
-fn has_majorities(cx: &Context) -> bool {
+/// Whether this node may exchange rows with other regions. A start may follow a rollback, and only
+/// its registration tells the region's history of it. But a gate that a node has inherited shows
+/// that the region has kept running.
+pub(super) fn may_replicate(cx: &Context) -> bool {
+    let is_disabled = cx.view.state.regions.catch_up_max_us() == 0;
+    let gate = &cx.config.health.region_gate;
+    cx.registration.is_complete || !is_disabled && gate.is_open(cx.now.mono_us)
+}
+
+/// Whether this node reaches a majority of some partition of a global table. That partition serves
+/// clients and accepts the rows of peers, even without the metadata.
+fn has_majority(cx: &Context) -> bool {
     let state = &cx.view.state;
     let is_shared = |table: &&Table| table.live_global().is_some_and(GlobalTable::has_peers);
-    let has_majority = |group: &GroupRecord| {
+    let is_reached = |group: &GroupRecord| {
         let nodes = group.members.iter().map(|member| NodeId(member.node));
         let reached = nodes.filter(|node| !cx.health.unreachable.contains(node));
         2 * reached.count() > group.members.len()
     };
     let tables = state.tables.values().filter(is_shared);
-    let mut groups = tables
-        .flat_map(|table| state.groups_of(table.id))
-        .peekable();
-    // A view without global tables may be old, and says nothing about the region.
-    groups.peek().is_some() && groups.all(has_majority)
+    let mut groups = tables.flat_map(|table| state.groups_of(table.id));
+    groups.any(is_reached)
 }
 
 /// Asks the replicas of the metadata, and one further node in turn, whether their gates are open.
@@ -292,12 +295,21 @@ mod tests {
         let mut state = MetaState::default();
         std::sync::Arc::make_mut(&mut state.regions).name = "east".into();
         state.tables.insert(7, table);
+        // This partition never has a majority.
+        let lost = GroupRecord {
+            id: 6,
+            start: vec![1].into(),
+            members: [1, 8, 9].map(replica).into(),
+            ..group.clone()
+        };
         state.groups.insert(5, group);
+        state.groups.insert(6, lost);
         let mut cx = Context::new(config(), Now::default());
         cx.now.mono_us = 100 * OUTAGE_US;
         cx.view = cx.view.next(state, None).into();
         let health = std::sync::Arc::make_mut(&mut cx.health);
         health.unreachable = unreachable.iter().copied().map(NodeId).collect();
+        health.unreachable.extend([8, 9].map(NodeId));
         cx
     }
 
@@ -314,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_metadata_only_a_fresh_lease_and_majorities_keep_the_gate_open() {
+    fn without_the_metadata_only_a_fresh_lease_and_a_majority_keep_the_gate_open() {
         assert!(!serves_later(&mut without_metadata(&[])));
         for (unreachable, age_us, is_earlier_start, serves) in [
             (&[3][..], 0, false, true),

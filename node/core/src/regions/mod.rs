@@ -103,8 +103,7 @@ impl Replicator {
         if cx.config.reactor == 0 {
             self.catch_up.tick(cx, meta_client);
         }
-        // Only a registration tells the region's history of a start, which may follow a rollback.
-        if cx.view.state.regions.name.is_empty() || !cx.registration.is_complete {
+        if cx.view.state.regions.name.is_empty() || !catch_up::may_replicate(cx) {
             return;
         }
         self.receiver.tick(cx);
@@ -156,7 +155,7 @@ impl Replicator {
         let bytes = payload.len();
         let regions = cx.view.state.regions.clone();
         let result = wire::decode_request(payload).and_then(|(request, history)| {
-            if !cx.registration.is_complete {
+            if !catch_up::may_replicate(cx) {
                 return Err(Failure::busy());
             }
             let Some(peer) = regions.peer(&region) else {

@@ -31,6 +31,12 @@ fn damaged(dir: &Path) -> PathBuf {
     dir.with_extension("damaged")
 }
 
+/// Describes the damage for which the log in `dir` has been replaced, if it has been.
+pub fn earlier_damage(dir: &Path) -> Option<String> {
+    let kept = damaged(dir);
+    (kept.exists()).then(|| format!("a damaged log was moved to {}", kept.display()))
+}
+
 /// Flushes the engine, and writes a checkpoint that is not valid yet. No append may run from now
 /// until the log is closed.
 pub fn prepare(log: &OpenLog, store: &dyn Store) -> Result<()> {

@@ -119,7 +119,8 @@ impl OpenLog {
                 };
                 (repairs, Some(error.to_string()))
             }
-            repairs => (repairs?, None),
+            // The cluster may not have learned of the damage before the node stopped again.
+            repairs => (repairs?, checkpoint::earlier_damage(&dir)),
         };
         checkpoint::discard(&dir)?;
         scan::apply(&repairs)?;

@@ -608,6 +608,8 @@ fn damaged_entry_is_dropped_only_if_the_engine_has_it() {
     assert!(log.repair(&applied_up_to(2)).unwrap() && log.damage().is_some());
     assert!(!log.repair(&applied_up_to(2)).unwrap());
     assert_eq!(log.recover().unwrap()[0].entries, write_entry(3).entries);
+    drop(log);
+    assert!(EngineLog::open(&path, &SMALL).unwrap().damage().is_some());
 }
 
 #[test]
