@@ -213,7 +213,7 @@ spec:
                     type: object
                 type: object
               consistentReads:
-                description: How a leader proves that a strongly consistent read is current.
+                description: 'How a leader proves that a strongly consistent read is current. `Lease` needs no message, but assumes that no machine''s monotonic clock stands still, as that of a paused virtual machine can. `Quorum` asks a majority of the replicas, and trusts no clock. Default: Lease.'
                 enum:
                 - Lease
                 - Quorum
@@ -2859,7 +2859,7 @@ spec:
                     maxProperties: 256
                     type: object
                   policy:
-                    description: Retention policy for the volume of a removed node.
+                    description: 'Whether volumes are kept (`Retain`) or deleted (`Delete`) when their node is removed or the `KvCluster` is deleted. The volume of a node that was damaged or marked as failed stays until the `KvCluster` is deleted. Default: Retain.'
                     enum:
                     - Retain
                     - Delete
