@@ -1,12 +1,13 @@
 """Nodes that restart while the cluster metadata has no quorum."""
 
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from harness.backups import error_of, put_all
+from harness.backups import put_all
 from harness.client import create_table
 from harness.metrics import scrape
 from harness.wait import eventually
@@ -47,8 +48,8 @@ def start_with_tables(rides):
         rides.client(name, retries=5).describe_table(TableName=LEADERLESS)
     rides.wait_for_condition("Progressing", "False")
     rides.kill_operator()
-    added, removed = ({line["node"] for line in find(rides, event, table="(metadata)")} for event in ("replica_added", "replica_removed"))
-    voters = sorted((set(rides.names[:3]) | added) - removed)
+    added, removed = (Counter(line["node"] for line in find(rides, event, table="(metadata)")) for event in ("replica_added", "replica_removed"))
+    voters = sorted(Counter(rides.names[:3]) + added - removed)
     assert len(voters) == 3
     return voters, [name for name in rides.names if name not in voters]
 
@@ -117,4 +118,4 @@ def test_node_that_missed_the_deletion_of_a_table_learns_of_it_from_a_peer(clust
     client.get_waiter("table_not_exists").wait(TableName=TABLE, WaiterConfig={"Delay": 1})
     kill(rides, voters)
     restart(rides, absent)
-    assert error_of(rides.client(absent).put_item, TableName=TABLE, Item=ITEMS[0])[0] == "ResourceNotFoundException"
+    assert rides.client(absent).list_tables()["TableNames"] == [LEADERLESS]
