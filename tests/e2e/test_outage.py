@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from harness.backups import put_all
+from harness.backups import ID_KEY, put_all
 from harness.client import create_table
 from harness.metrics import scrape
 from harness.wait import eventually
@@ -109,13 +109,15 @@ def test_old_volume_is_rejected_while_all_metadata_voters_are_down(cluster):
     assert "is an old copy" in outdated.output()
 
 
-def test_node_that_missed_the_deletion_of_a_table_learns_of_it_from_a_peer(cluster):
+def test_node_that_missed_the_replacement_of_a_table_learns_of_it_from_a_peer(cluster):
     rides = cluster(nodes=6)
     voters, (absent, witness, _) = start_with_tables(rides)
     rides.kill_node(absent)
     client = rides.client(witness, retries=5)
     client.delete_table(TableName=TABLE)
     client.get_waiter("table_not_exists").wait(TableName=TABLE, WaiterConfig={"Delay": 1})
+    client.create_table(TableName=TABLE, BillingMode="PAY_PER_REQUEST", **ID_KEY)
+    new_id = client.describe_table(TableName=TABLE)["Table"]["TableId"]
     kill(rides, voters)
     restart(rides, absent)
-    assert rides.client(absent).list_tables()["TableNames"] == [LEADERLESS]
+    assert rides.client(absent).describe_table(TableName=TABLE)["Table"]["TableId"] == new_id
