@@ -1,12 +1,12 @@
-//! Keeps the node's view on its disk, so that the node can restart while the metadata has no quorum.
+//! Keeps the node's view on its disk, so that the node can restart without a metadata quorum.
 //!
 //! ```text
 //!   replica or watch ─► offer ─┬─► published at once
 //!                              ├─► published once it is stored, if leaderless replicas depend on it
 //!                              └─► log: a snapshot, then the rows that each later view changes
 //! ```
-//! The entries are the pages of the [watch protocol](crate::meta::watch). One page is in flight at a
-//! time, and the views that arrive meanwhile are stored as one change.
+//! The entries are the pages of the [watch protocol](crate::meta::watch). One page is in flight at
+//! a time, and the views that arrive meanwhile are stored as one change.
 //!
 //! Invariant: a restart never brings back an earlier epoch of a leaderless partition. Raft groups
 //! need no such rule, because their own logs decide on their members and ranges.

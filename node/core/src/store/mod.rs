@@ -265,7 +265,7 @@ pub const JOURNAL_BIT: u64 = 1 << 60;
 
 /// The log that holds the marks of the [rollback check](crate::rollback).
 pub const MARKS_LOG: ReplicaId = ReplicaId(1 << 61);
-/// The log that holds the node's view. A node that has lost it only has to register before it serves.
+/// The log that holds the node's view. Without it, a node must register before it serves.
 pub const VIEW_LOG: ReplicaId = ReplicaId(MARKS_LOG.0 + 1);
 
 /// Returns the root partition of a journal, or `None` for a Raft log.
