@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   replica or watch ─► offer ─┬─► published at once
-//!                              ├─► published once it is stored, if leaderless replicas depend on it
+//!                              ├─► published once stored, if leaderless replicas depend on it
 //!                              └─► log: a snapshot, then the rows that each later view changes
 //! ```
 //! The entries are the pages of the [watch protocol](crate::meta::watch). One page is in flight at
