@@ -230,7 +230,7 @@ def test_wait_for_a_backlog_is_shown_and_can_be_ended(tmp_path):
     create_table(west.client(), "regional")
     # Two regions that return together do not block each other.
     west.kill_all()
-    put(east, "missed", by="nobody")
+    put(east, "missed", by="during the outage")
     east.kill_all()
     for region in world:
         region.start(wait=False)
@@ -260,7 +260,7 @@ def test_wait_for_a_backlog_is_shown_and_can_be_ended(tmp_path):
 
     west.configure(regions={"catchUpTimeout": "0s"})
     eventually("the wait has ended", lambda: not is_catching_up(west, "GetItem", **item), 60, every=0.3)
-    assert west.items(TABLE)["missed"]["by"]["S"] == "nobody"
+    assert west.items(TABLE)["missed"]["by"]["S"] == "during the outage"
     logs = (west.node_dir(west.names[0]) / "log").read_text()
     assert [line for line in logs.splitlines() if "region_catch_up_ended" in line and "timeout" in line]
 
