@@ -54,7 +54,7 @@ test-full: ## Run the long tests that have not passed on this commit (PART=name 
 test-status: ## List the parts of `make test-full` that have not passed on this commit
 	@$(TIERS) status
 
-sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|corruption|forks|growth|lasting|leaderless|lying-gossip|outage|overload|regions|scale-out|searches)
+sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=absence|backfill|backup|capacity|contention|corruption|forks|growth|lasting|leaderless|lying-gossip|outage|overload|regions|scale-out|searches)
 	scripts/build release sim
 	$(BIN)/sim --seed $(or $(SEED),1) $(WORLD:%=--world %) --trace
 

@@ -158,8 +158,7 @@ def outages(history, faults):
     for entry in history:
         if entry["outcome"] in ERRORS and (n := bisect.bisect_right(begins, entry["begin"]) - 1) >= 0:
             is_due = entry["begin"] < faults[n]["end"] and entry["endpoint"] not in faults[n]["sick"]
-            is_excused = entry["kind"] in faults[n].get("may_fail", ()) and entry["outcome"] == "failed"
-            if is_due and not is_excused and (not last[n] or entry["begin"] > last[n]["begin"]):
+            if is_due and (not last[n] or entry["begin"] > last[n]["begin"]):
                 last[n] = entry
     return last
 

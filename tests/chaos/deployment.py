@@ -94,8 +94,7 @@ class Deployment:
 
         `sick` lists the endpoints that need not serve. After the block, `hits` has the number of
         disk calls or packets that the fault has affected, if it can count them. `delay` is the
-        number of seconds that passed between the injection and the start of the fault. `may_fail`
-        lists the kinds of request that may fail without an effect.
+        number of seconds that passed between the injection and the start of the fault.
         """
         region, faults = self.regions[fault.region], self.faults[fault.region]
         node, other = self._node(region, fault.node), region.names[fault.other]
@@ -155,9 +154,6 @@ class Deployment:
                 raise ValueError(f"unknown fault: {fault.kind}")
         description = {"kind": fault.kind, "target": endpoint_name(region, target), "sick": [endpoint_name(region, name) for name in sick]}
         description["delay"] = delay
-        # See the trade-offs in docs/architecture/clocks.md.
-        if fault.kind in ("most clocks", "all clocks") and fault.step < 0:
-            description["may_fail"] = ["transfer"]
         yield description
         if count:
             description["hits"] = count()

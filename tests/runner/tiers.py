@@ -35,6 +35,7 @@ SEEDS = {
     "LASTING_SEEDS": (9, 360),
     "SEARCH_SEEDS": (1, 20),
     "CORRUPTION_SEEDS": (7, 280),
+    "ABSENCE_SEEDS": (2, 40),
     "OUTAGE_SEEDS": (2, 40),
     "OVERLOAD_SEEDS": (2, 60),
     "REPLAY_SEEDS": (1, 4),

@@ -18,7 +18,9 @@ use bytes::Bytes;
 use crate::encoding::Error as EncodingError;
 use crate::encoding::item;
 use crate::encoding::key::{self, ITEM_INDEX, Part, RowKey, row_key};
-use crate::schema::{self, HASH_KEY_LEN_MAX, KeyAttribute, RANGE_KEY_LEN_MAX, TableSchema};
+use crate::schema::{
+    self, HASH_KEY_LEN_MAX, KeyAttribute, KeyKind, RANGE_KEY_LEN_MAX, TableSchema,
+};
 use crate::value::{AttributeValue, ITEM_SIZE_MAX, Item, item_size};
 use crate::vector::{self, InvalidVector, VectorSchema};
 
@@ -595,6 +597,17 @@ impl IndexSchema {
         }
         if let (Some(range), Some(value)) = (&table.range, sort.next()) {
             key.insert(range.name.clone(), value);
+        }
+        // A page has ended at a collection without entries, so any key in it continues the scan.
+        if row.sort_key.is_empty() && self.is_local() {
+            for attribute in self.range.iter().chain(&table.range) {
+                let value = match attribute.kind {
+                    KeyKind::S => AttributeValue::S("0".into()),
+                    KeyKind::N => AttributeValue::N(0.into()),
+                    KeyKind::B => AttributeValue::B(Bytes::from_static(b"0")),
+                };
+                key.insert(attribute.name.clone(), value);
+            }
         }
         Ok(key)
     }

@@ -33,8 +33,7 @@ pub struct ChangeRecord {
     pub row: Bytes,
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub new: Option<Bytes>,
-    /// The previous record. Also `None` if no consumer needs it. It is never omitted while
-    /// the table has a stream.
+    /// The previous record. Like `new`, it is also `None` if no consumer needs it.
     #[prost(bytes = "bytes", optional, tag = "8")]
     pub old: Option<Bytes>,
     /// The number of bytes that the partition has logged, up to and including this change.
@@ -47,6 +46,23 @@ pub struct ChangeRecord {
     /// precedes `timestamp`, which orders the log.
     #[prost(uint64, tag = "80")]
     pub commit_timestamp: u64,
+    /// Set if `old` or `new` is omitted.
+    #[prost(message, optional, tag = "10")]
+    pub summary: Option<ChangeSummary>,
+}
+
+/// What consumers would otherwise learn by comparing the two items of a change.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ChangeSummary {
+    #[prost(bool, tag = "1")]
+    pub had_item: bool,
+    #[prost(bool, tag = "2")]
+    pub has_item: bool,
+    #[prost(bool, tag = "3")]
+    pub changes_item: bool,
+    /// Whether any entry of a global index changes. If so, the change has the items to derive it.
+    #[prost(bool, tag = "4")]
+    pub changes_indexes: bool,
 }
 
 impl ChangeRecord {

@@ -152,7 +152,7 @@ impl CachedPage {
             *item = rest.split_to(item.len());
         }
         response.items.shrink_to_fit();
-        for row in response.last.iter_mut().chain(&mut response.split_boundary) {
+        for row in response.last.iter_mut().chain(&mut response.resume_at) {
             *row = Bytes::copy_from_slice(row);
         }
         CachedPage {

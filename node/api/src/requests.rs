@@ -437,11 +437,13 @@ pub struct PageResponse {
     /// The size of the items fetched from the base table, in 4 KiB units, rounded up per item.
     #[prost(uint64, tag = "20")]
     pub fetched: u64,
-    /// The partition boundary at which the page ended, in either scan direction. Set if the
-    /// partition was split after the request was routed.
+    /// The bound at which the rest of the range begins, in either scan direction. Set instead of
+    /// `last` if the page ended among deleted rows, or at the end of a partition that was split
+    /// after the request was routed.
     #[prost(bytes = "bytes", optional, tag = "50")]
-    pub split_boundary: Option<Bytes>,
-    /// The number of tombstones of a global or leaderless table that were skipped.
+    pub resume_at: Option<Bytes>,
+    /// The number of tombstones of a global or leaderless table that were skipped. The rows that
+    /// the scan of a sparse local index has skipped count as some.
     #[prost(uint64, tag = "141")]
     pub tombstones: u64,
 }
@@ -523,6 +525,10 @@ pub struct Rows {
     /// Reads backwards from `end`.
     #[prost(bool, tag = "9")]
     pub reverse: bool,
+    /// Whether the rows are for the page of a client. The response may then end among deleted rows,
+    /// so that its `last` is not the key of a row.
+    #[prost(bool, tag = "10")]
+    pub is_page: bool,
 }
 
 impl Rows {
@@ -580,6 +586,10 @@ pub struct RowsResponse {
     /// The state of the partition's change log consumers at the time of the read.
     #[prost(message, optional, tag = "3")]
     pub log: Option<ChangeLogState>,
+    /// With a TTL filter: the earliest expiry of the items that were scanned and have not expired,
+    /// in seconds since the Unix epoch.
+    #[prost(uint64, optional, tag = "4")]
+    pub next_expiry_s: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -79,6 +79,18 @@ pub enum StreamView {
     NewAndOldImages = 3,
 }
 
+impl StreamView {
+    /// Whether records show the item as it was before the change.
+    pub fn has_old_image(self) -> bool {
+        matches!(self, StreamView::OldImage | StreamView::NewAndOldImages)
+    }
+
+    /// Whether records show the item as it is after the change.
+    pub fn has_new_image(self) -> bool {
+        matches!(self, StreamView::NewImage | StreamView::NewAndOldImages)
+    }
+}
+
 /// A stream of a table's changes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Stream {

@@ -220,7 +220,7 @@ impl Search {
             self.nearest.offer(entry)?;
         }
         let after_last = response.last.map(|last| [&last[..], &[0]].concat().into());
-        if let Some(start) = after_last.or(response.split_boundary) {
+        if let Some(start) = after_last.or(response.resume_at) {
             self.put_back(start..rows.end);
         }
         Ok(())
@@ -329,7 +329,7 @@ mod tests {
         assert_eq!(next(&mut search, "zz"), Some(rows("m", "z")));
         assert_eq!(next(&mut search, ""), None);
         let (mut full, mut split) = (PageResponse::default(), PageResponse::default());
-        (full.last, split.split_boundary) = (Some("c".into()), Some("p".into()));
+        (full.last, split.resume_at) = (Some("c".into()), Some("p".into()));
         search.on_response(rows("a", "m"), full).unwrap();
         assert_eq!(next(&mut search, ""), Some(rows("c\0", "m")));
         search.on_response(rows("m", "z"), split).unwrap();

@@ -229,6 +229,16 @@ mutants! {
     CopiesBeforeEpoch,
     /// A replica leaves its tombstones out of a page, before the pages are merged.
     FiltersBeforeMerge,
+    /// A follower's catch-up log has the indexes and terms of its entries, but not their commands.
+    CatchUpLogLosesCommands,
+    /// Truncates the Raft log behind the catch-up log, without waiting for a flush.
+    CatchUpLogCountsAsFlush,
+    /// Leaves the old item out of the change log, although the stream shows it.
+    StreamLacksOldImage,
+    /// An index takes a change that has only the old item, for a stream, as a delete.
+    IndexReadsPartialChange,
+    /// TTL does not notice the items that are written after its scan.
+    ExpiryIgnoresWrites,
 }
 
 /// Whether this build includes the mutants.

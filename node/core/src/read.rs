@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use kv_model::encoding::item;
-use kv_model::encoding::key::{ITEM_INDEX, RowKey};
+use kv_model::encoding::key::{ITEM_INDEX, RowKey, collection_start};
 use kv_model::encoding::record::Record;
 use kv_model::expression::{Condition, Kind, Projection, Work, parse_condition, parse_projection};
 use kv_model::index::IndexSchema;
@@ -21,7 +21,7 @@ use crate::api::{
 use crate::meta::scrub::{Checksum, ScrubCursor};
 use crate::mutants::{Mutant, active};
 use crate::partition::{ReadResult, StoredEntry};
-use crate::store::{self, ColumnFamily, KeyRange, Reader};
+use crate::store::{self, ColumnFamily, KeyRange, Reader, key_after};
 use crate::stored::{self, Undecodable};
 
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
@@ -31,6 +31,14 @@ const WORK_UNITS_MAX: usize = 8 << 20;
 const EXPRESSION_BYTES_PER_UNIT: usize = 4;
 /// Small items share allocations of up to this size, the largest that jemalloc caches per thread.
 const CHUNK_BYTES: usize = 32 << 10;
+
+/// After this many bytes of other indexes in an item collection, a page seeks past the others.
+const SEEK_BYTES: u64 = 64 << 10;
+/// The page of a local index may skip this many times its own bytes of an item collection for free.
+/// That covers the items and four other indexes with the same projection.
+const FREE_SKIP_FACTOR: u64 = 8;
+/// Beyond that, this many bytes count as one tombstone, so a page skips at most 2 MiB.
+const SKIPPED_BYTES_PER_TOMBSTONE: u64 = 32;
 
 /// The reason that a read failed.
 #[derive(Debug, thiserror::Error)]
@@ -116,21 +124,24 @@ fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, stor
 /// [`Error::Store`] if the store fails or a row is corrupt.
 pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<PageResponse, Error> {
     let mut pager = Pager::new(page)?;
-    let range = KeyRange {
+    let mut range = KeyRange {
         column_family: ColumnFamily::Data,
         start: page.start.clone(),
         end: page.end.clone(),
     };
     let mut failed = None;
-    let scanned = reader.scan(&range, page.reverse, &mut |key, value| match pager
-        .visit(reader, key, value)
-    {
-        Ok(proceed) => proceed,
-        Err(error) => {
-            failed = Some(error);
-            false
+    let scanned = loop {
+        let scanned = reader.scan_page(&range, page.reverse, &mut |key, value| {
+            pager.visit(reader, key, value).unwrap_or_else(|error| {
+                failed = Some(error);
+                false
+            })
+        });
+        match pager.seek_to.take() {
+            Some(key) if scanned.is_ok() => range.start = key,
+            _ => break scanned,
         }
-    });
+    };
     let limit = u32::try_from(pager.paged.scanned).unwrap_or(0);
     if matches!(scanned, Err(store::Error::Corrupt { .. })) && limit > 0 && limit != page.limit {
         let shorter = Page {
@@ -139,7 +150,10 @@ pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<PageResponse
         };
         return self::page(reader, &shorter);
     }
-    scanned?;
+    if let Some(covered) = scanned? {
+        let row = Some(pager.last_row).filter(|row| !row.is_empty());
+        end_early(&mut pager.paged, page, row.map(Bytes::from), &covered);
+    }
     if let Some(error) = failed {
         return Err(error);
     }
@@ -150,6 +164,30 @@ pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<PageResponse
         pager.paged.last = pager.paged.last.map(|last| pager.best_row.unwrap_or(last));
     }
     Ok(pager.paged)
+}
+
+/// Ends a page whose scan has stopped after the key `covered`. A client can continue only after a
+/// row, so the page ends at its `last_row` if it has one.
+pub(crate) fn end_early(
+    paged: &mut PageResponse,
+    page: &Page,
+    last_row: Option<Bytes>,
+    covered: &Bytes,
+) {
+    match last_row {
+        Some(row) => paged.last = Some(row),
+        None if page.reverse => paged.resume_at = Some(covered.clone()),
+        None => paged.resume_at = Some(key_after(covered)),
+    }
+}
+
+/// The last item collection in which a page has met the rows of other indexes.
+#[derive(Default)]
+struct Collection {
+    /// The prefix of its rows.
+    start: Vec<u8>,
+    own_bytes: u64,
+    skipped_bytes: u64,
 }
 
 /// Consecutive items of a page that are being copied into one allocation.
@@ -194,6 +232,11 @@ struct Pager<'p> {
     nearest: Option<Nearest>,
     /// Set only by [`Mutant::SearchResumesAtBestRow`].
     best_row: Option<Bytes>,
+    /// The last row of the page's index that was visited, or nothing.
+    last_row: Vec<u8>,
+    collection: Collection,
+    /// The key at which the scan must start again.
+    seek_to: Option<Bytes>,
 }
 
 impl<'p> Pager<'p> {
@@ -228,6 +271,9 @@ impl<'p> Pager<'p> {
             chunk: Chunk::default(),
             nearest,
             best_row: None,
+            last_row: Vec::new(),
+            collection: Collection::default(),
+            seek_to: None,
         })
     }
 
@@ -240,8 +286,11 @@ impl<'p> Pager<'p> {
     ) -> Result<bool, Error> {
         let row = RowKey::parse(key).map_err(|error| corrupt(key, &error))?;
         if u32::from(row.index) != self.page.index {
-            return Ok(true);
+            // Only queries run backwards, and their range holds one index.
+            return Ok(self.page.reverse || self.skip(key, value, row.index));
         }
+        key.clone_into(&mut self.last_row);
+        self.collection.own_bytes += (key.len() + value.len()) as u64;
         let record = Record::parse(value).map_err(|error| corrupt(key, &error))?;
         let Some(encoded) = payload(&record, key)? else {
             // The tombstones of a global index have no vector, and are purged within minutes.
@@ -270,6 +319,44 @@ impl<'p> Pager<'p> {
             return Ok(false);
         }
         Ok(true)
+    }
+
+    /// Passes a row of another index. Returns whether the scan should continue.
+    fn skip(&mut self, key: &[u8], value: &[u8], index: u8) -> bool {
+        let (start, own) = (collection_start(key), self.page.index as u8);
+        if start != self.collection.start {
+            if own != ITEM_INDEX && self.charge_collection() {
+                return false;
+            }
+            start.clone_into(&mut self.collection.start);
+            (self.collection.own_bytes, self.collection.skipped_bytes) = (0, 0);
+        }
+        let is_large = self.collection.skipped_bytes >= SEEK_BYTES;
+        self.collection.skipped_bytes += (key.len() + value.len()) as u64;
+        // No index has the highest number.
+        let next = if index < own { own } else { u8::MAX };
+        self.seek_to = (is_large && index < next).then(|| [start, &[next]].concat().into());
+        self.seek_to.is_none()
+    }
+
+    /// Charges the page of a local index for what it has skipped in the collection that has just
+    /// ended. Returns whether that has ended the page.
+    fn charge_collection(&mut self) -> bool {
+        let Collection {
+            start,
+            own_bytes,
+            skipped_bytes,
+        } = &self.collection;
+        let bytes = skipped_bytes.saturating_sub(FREE_SKIP_FACTOR * own_bytes);
+        self.paged.tombstones += bytes / SKIPPED_BYTES_PER_TOMBSTONE;
+        if self.paged.charged_bytes() >= self.page.max_bytes {
+            // A row without a sort key stands for a collection that has no entry. An earlier page
+            // may have returned entries of the collection in which this one has begun.
+            let last = [start, &[self.page.index as u8][..]].concat();
+            let last = Bytes::from(last.max(self.last_row.clone()));
+            self.paged.last = (!start.is_empty() && last >= self.page.start).then_some(last);
+        }
+        self.paged.last.is_some()
     }
 
     /// Filters and projects an item, and adds it to the page.
@@ -344,9 +431,16 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse
     let mut read = RowsResponse::default();
     let (mut bytes, mut checked) = (0, Ok(()));
     let expired = (rows.expired.as_ref()).filter(|_| rows.source() == RowSource::Data);
-    let scanned = reader.scan(&range, rows.reverse, &mut |key, value| {
+    let mut visit = |key: &[u8], value: &[u8]| {
         bytes += (key.len() + value.len()) as u64;
-        match expired.map_or(Ok(true), |expired| has_expired(key, value, expired)) {
+        let is_wanted = expired.map_or(Ok(true), |filter| {
+            expiry_of_row(key, value, filter).map(|expiry_s| {
+                let later_s = expiry_s.filter(|at_s| *at_s >= filter.before_s);
+                read.next_expiry_s = read.next_expiry_s.into_iter().chain(later_s).min();
+                expiry_s != later_s
+            })
+        });
+        match is_wanted {
             Ok(true) => read.rows.push(Row {
                 key: Bytes::copy_from_slice(key),
                 value: Bytes::copy_from_slice(value),
@@ -363,7 +457,13 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse
             read.last = Some(Bytes::copy_from_slice(key));
         }
         !full
-    });
+    };
+    let scanned = if rows.is_page {
+        let scanned = reader.scan_page(&range, rows.reverse, &mut visit);
+        scanned.map(|covered| read.last = read.last.take().or(covered))
+    } else {
+        reader.scan(&range, rows.reverse, &mut visit)
+    };
     match (scanned.and(checked), read.rows.last()) {
         (Err(store::Error::Corrupt { .. }), Some(row)) => read.last = Some(row.key.clone()),
         (scanned, _) => scanned?,
@@ -371,26 +471,33 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse
     Ok(read)
 }
 
-/// Whether a row holds an item whose TTL has expired.
-fn has_expired(key: &[u8], value: &[u8], expired: &TtlFilter) -> Result<bool, Undecodable> {
+/// Like [`expiry_of`], for a stored row. Only the rows of items expire.
+pub(crate) fn expiry_of_row(
+    key: &[u8],
+    value: &[u8],
+    filter: &TtlFilter,
+) -> Result<Option<u64>, Undecodable> {
     let (row, record) = (stored::row_key(key)?, stored::record(value)?);
-    let is_item = row.index == ITEM_INDEX && !record.tombstone && !record.intent;
-    Ok(is_item && is_expired(record.payload, expired)?)
+    if row.index == ITEM_INDEX && !record.tombstone && !record.intent {
+        expiry_of(record.payload, filter)
+    } else {
+        Ok(None)
+    }
 }
 
-/// Whether the TTL of an encoded item has expired.
-pub(crate) fn is_expired(encoded: &[u8], expired: &TtlFilter) -> Result<bool, Undecodable> {
-    Ok(
-        match item::get(encoded, &expired.attribute).map_err(Undecodable::item)? {
-            Some(AttributeValue::N(number)) => number
-                .to_string()
-                .split('.')
-                .next()
-                .and_then(|whole| whole.parse::<u64>().ok())
-                .is_some_and(|at| at < expired.before_s && at > expired.after_s),
-            _ => false,
-        },
-    )
+/// The time at which an encoded item expires, in seconds since the Unix epoch. Returns `None` if
+/// it has no such time, or one that is too old for the filter.
+pub(crate) fn expiry_of(encoded: &[u8], filter: &TtlFilter) -> Result<Option<u64>, Undecodable> {
+    let value = item::get(encoded, &filter.attribute).map_err(Undecodable::item)?;
+    let Some(AttributeValue::N(number)) = value else {
+        return Ok(None);
+    };
+    let seconds = number
+        .to_string()
+        .split('.')
+        .next()
+        .and_then(|it| it.parse().ok());
+    Ok(seconds.filter(|at_s| *at_s > filter.after_s))
 }
 
 fn corrupt(row: &[u8], detail: &dyn std::fmt::Display) -> store::Error {
@@ -429,7 +536,7 @@ impl ChecksumRequest {
                 }
                 result.next = (result.bytes >= self.max_bytes).then(|| ScrubCursor {
                     range: number,
-                    key: [key, &[0]].concat().into(),
+                    key: key_after(key),
                 });
                 result.next.is_none()
             })?;

@@ -268,6 +268,9 @@ pub struct SnapshotChunk {
     pub start: Bytes,
     #[prost(bytes = "bytes", tag = "10")]
     pub end: Bytes,
+    /// The space that the whole snapshot takes on the sender's disk, or 0 if that is not known yet.
+    #[prost(uint64, tag = "11")]
+    pub total_bytes: u64,
 }
 
 /// A key-value pair in a column family.

@@ -88,6 +88,7 @@ fn text(bytes: &'static str) -> Bytes {
 fn v1_disk_fields_keep_their_meaning() {
     let id = |origin, number| RequestId { origin, number };
     let change = ChangeRecord {
+        summary: None,
         format: 1,
         id: Some(id(2, 3)),
         timestamp: 4,

@@ -154,7 +154,7 @@ struct Dev {
     /// Request timeout in seconds, at most 100.
     #[arg(long, default_value_t = 10, value_parser = request_timeout())]
     request_timeout: u64,
-    /// Seconds between scans for expired items.
+    /// Minimum seconds between scans for expired items.
     #[arg(long, default_value_t = 30)]
     ttl_interval: u64,
     /// Throttle requests that exceed a table's provisioned units or on-demand maximum, as DynamoDB

@@ -1,14 +1,15 @@
 //! The backfill scenario: global indexes are created and deleted on a table that receives writes,
 //! under all faults.
 //!
-//! The table has no stream, so its change log omits writes that change no index entry. Attributes
-//! have few distinct values, so such writes are common.
+//! The table has no stream with both images, so its change log omits all or part of the writes that
+//! change no index entry. Attributes have few distinct values, so such writes are common.
 //!
 //! Each item is written for a few seconds and rarely afterwards, so that no later write repairs a
 //! missed index entry. Some writes are transactions, and many of those time out and leave intents
 //! behind. In half of the runs, the table has no index at times.
 
 use bytes::Bytes;
+use kv_core::api::tables::StreamView;
 use kv_core::api::{Action, Operation, Write};
 use kv_core::meta::records::{Index, KeyAttribute, ProjectionKind, Table, TableState};
 use kv_core::meta::wire::{Change, IndexChange, UpdateTable};
@@ -129,7 +130,13 @@ impl World {
         let Some(table) = table else {
             let mut change = bootstrap::create_table(TABLE, u64::MAX, 1);
             if let Change::CreateTable(table) = &mut change {
-                (table.stream, table.indexes) = (None, Vec::new());
+                let views = [
+                    StreamView::KeysOnly,
+                    StreamView::OldImage,
+                    StreamView::NewImage,
+                ];
+                let view = views.get(self.random.below(5) as usize).copied();
+                (table.stream, table.indexes) = (view.map(bootstrap::stream), Vec::new());
             }
             return self.send_meta_request(node, 0, change);
         };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
+use kv_core::api::tables::StreamView;
 use kv_core::meta::MetaState;
 use kv_core::meta::records::{
     Index, KeyAttribute, Node, NodeState, ProjectionKind, Settings, Stream, TtlSettings,
@@ -97,10 +98,23 @@ pub fn create_table(name: &str, uuid: u64, partitions: u32) -> Change {
         } else {
             Vec::new()
         },
-        stream: (name != TABLE).then(Stream::default),
+        stream: (name != TABLE).then(|| {
+            stream(if name == CHURN {
+                StreamView::OldImage
+            } else {
+                StreamView::NewAndOldImages
+            })
+        }),
         indexes: if name == CHURN { Vec::new() } else { indexes() },
         ..Default::default()
     })
+}
+
+pub fn stream(view: StreamView) -> Stream {
+    Stream {
+        view: view as i32,
+        ..Stream::default()
+    }
 }
 
 /// Returns the change that enables TTL on a table.

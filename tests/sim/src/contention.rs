@@ -257,7 +257,11 @@ impl World {
 
     /// The number of the table's items on a node.
     fn stored_items_on(&self, node: u64) -> usize {
-        let id = self.table().map_or(0, |table| table.id);
+        self.stored_rows(node, self.table().map_or(0, |table| table.id))
+    }
+
+    /// The number of rows that a node has of the table `id`.
+    pub(crate) fn stored_rows(&self, node: u64, id: u64) -> usize {
         let [start, end] = [id, id + 1].map(|id| Bytes::copy_from_slice(&id.to_be_bytes()));
         let range = KeyRange {
             column_family: ColumnFamily::Data,

@@ -49,6 +49,7 @@ impl Counts {
             snapshots_sent,
             snapshots_installed,
             catch_up_pages_sent,
+            catch_up_log_bytes: _,
             relayed_frames,
             scrubbed_bytes: _,
             meta_snapshot_pages,

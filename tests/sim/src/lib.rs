@@ -20,6 +20,7 @@
 //! - Other scenarios: most variants of [`Scenario`] have a module of the same name.
 //! - Measurements: [`traffic`] counts the frames of large clusters.
 
+mod absence;
 mod backfill;
 pub mod backup;
 mod barriers;
@@ -106,6 +107,8 @@ pub struct Outcome {
 pub enum Scenario {
     /// The usual workload and faults.
     Main,
+    /// A node misses many writes, and must catch up without a snapshot.
+    Absence,
     /// The usual faults, while global indexes are created and deleted on a table that receives
     /// writes.
     Backfill,
@@ -145,6 +148,7 @@ impl Scenario {
     pub fn run(self, options: Options) -> Outcome {
         let run = || match self {
             Scenario::Main => World::new(options).run(),
+            Scenario::Absence => absence::run(options),
             Scenario::Backfill => World::backfilling(options).run(),
             Scenario::Backup => run_with_backups(options),
             Scenario::Capacity => capacity::run(options),

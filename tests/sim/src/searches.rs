@@ -171,7 +171,7 @@ impl World {
         while search.has_next_page() {
             for (rows, response) in self.read_pages(&mut search, node)? {
                 scanned += response.scanned;
-                splits_met += u64::from(response.split_boundary.is_some());
+                splits_met += u64::from(response.resume_at.is_some());
                 if self.random.chance(split_chance) {
                     self.split_before_last_entry(index, node, rows.clone());
                 }

@@ -22,7 +22,7 @@ use super::world::World;
 use super::{Options, bootstrap, growth};
 
 const SECOND: u64 = 1_000_000;
-const TABLE: &str = "traffic";
+pub(crate) const TABLE: &str = "traffic";
 const PARTITIONS_PER_NODE: u64 = 20;
 const WRITES_PER_NODE_AND_SECOND: u64 = 100;
 const VALUE_BYTES: usize = 1000;

@@ -94,6 +94,7 @@ fn scenario(mutant: Mutant) -> Scenario {
         Mutant::SearchResumesAtBestRow | Mutant::PageEndsAtSplit => Scenario::Searches,
         Mutant::LogsNothingDuringBackfill
         | Mutant::LogsNoOldItems
+        | Mutant::IndexReadsPartialChange
         | Mutant::BackfillsOnePage
         | Mutant::TruncatesPastTombstones
         | Mutant::AddsConsumerDespiteIntents => Scenario::Backfill,
@@ -140,6 +141,9 @@ fn scenario(mutant: Mutant) -> Scenario {
         Mutant::ScrubTrustsLeader
         | Mutant::ScrubTrustsSilence
         | Mutant::WriteMovesAcrossSnapshot => Scenario::Corruption,
+        Mutant::CatchUpLogLosesCommands
+        | Mutant::CatchUpLogCountsAsFlush
+        | Mutant::ExpiryIgnoresWrites => Scenario::Absence,
         Mutant::MarksOnlyAtVoters => Scenario::Outage,
         _ => Scenario::Main,
     }

@@ -3,7 +3,7 @@
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
 //! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `BACKUP_SEEDS`, `CONTENTION_SEEDS`,
 //! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS`, `CAPACITY_SEEDS`, `LEADERLESS_SEEDS`, `LASTING_SEEDS`,
-//! `CORRUPTION_SEEDS`, `OUTAGE_SEEDS`, `OVERLOAD_SEEDS`, `SEARCH_SEEDS` and
+//! `CORRUPTION_SEEDS`, `OUTAGE_SEEDS`, `OVERLOAD_SEEDS`, `SEARCH_SEEDS`, `ABSENCE_SEEDS` and
 //! `REPLAY_SEEDS`. `FIRST_SEED` sets the first seed of the main scenario. The test runner selects
 //! these tests by the prefix `simulation_`.
 
@@ -92,6 +92,11 @@ fn simulation_adds_replicas_under_constant_writes() {
         let copied = counts.replication_factor_changes > 0 && counts.catch_up_pages_sent > 0;
         assert!(copied, "seed {seed}: nothing was copied");
     }
+}
+
+#[test]
+fn simulation_sends_an_absent_node_only_what_it_has_missed() {
+    run_seeds(Scenario::Absence, 1, setting("ABSENCE_SEEDS", 1));
 }
 
 #[test]

@@ -312,6 +312,17 @@ groups:
         repeatedly. Look for a node that is slow or keeps restarting.
       condition: Progressing Rebalancing
       runbook_url: docs/runbooks/alerts.md#ringkvfrequentsnapshots
+  - alert: RingkvReplicaCannotCatchUp
+    expr: sum by (namespace, ringkv_cluster, pod) (increase(ringkv_events_total{event=~"snapshot_refused|catch_up_log_dropped"}[15m])) > 0
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: A replica of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} cannot catch up
+      description: >-
+        {{ $labels.pod }} has no space for the copy of a partition, or has dropped the entries that
+        another replica lacks. Search `kubectl logs {{ $labels.pod }} -n {{ $labels.namespace }}`
+        for snapshot_refused and catch_up_log_dropped.
+      runbook_url: docs/runbooks/alerts.md#ringkvreplicacannotcatchup
   - alert: RingkvBackupLagging
     # The threshold is twice the longest spec.backup.interval.
     expr: max by (namespace, ringkv_cluster) (ringkv_backup_lag_seconds) > 600

@@ -177,6 +177,7 @@ pub struct Controller {
     throttled: [AtomicU64; Throttle::ALL.len()],
     /// The capacity of the tables.
     pub quotas: Quotas,
+    pub volume: super::volume::Volume,
 }
 
 impl Default for Controller {
@@ -193,6 +194,7 @@ impl Controller {
             usage: Default::default(),
             throttled: Default::default(),
             quotas: Quotas::default(),
+            volume: Default::default(),
         }
     }
 

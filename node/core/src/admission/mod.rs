@@ -11,6 +11,7 @@
 //! | [`background`] | Limits the share of time that background work may use under contention. |
 //! | [`backlog`] | Limits the requests that wait for partitions that do not respond. |
 //! | [`snapshot_bandwidth`] | Divides the node's bandwidth for replica moves among its reactors. |
+//! | [`volume`] | The free space for snapshots and catch-up logs. |
 //! | [`space_backoff`] | Rejects new learners for a while after the disk was low on space. |
 //!
 //! A bounded queue that is full, such as a mailbox, reports that with [`Controller::reject`]. The
@@ -24,6 +25,7 @@ mod memory;
 pub mod snapshot_bandwidth;
 pub mod space_backoff;
 mod throttle;
+pub mod volume;
 
 pub use controller::{
     AdmissionState, Controller, DEDUP_ENTRIES_MAX, EntriesLoad, MemoryKind, PARTITION_REQUESTS_MAX,

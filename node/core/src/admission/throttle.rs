@@ -20,12 +20,13 @@ pub enum Throttle {
     DedupMemory,
     IntentMemory,
     ReadMemory,
+    ReadQueue,
     TableShare,
 }
 
 impl Throttle {
     /// All reasons, in the order of their discriminants.
-    pub const ALL: [Throttle; 16] = [
+    pub const ALL: [Throttle; 17] = [
         Throttle::NodeQueue,
         Throttle::NodeTransactions,
         Throttle::PartitionQueue,
@@ -41,6 +42,7 @@ impl Throttle {
         Throttle::DedupMemory,
         Throttle::IntentMemory,
         Throttle::ReadMemory,
+        Throttle::ReadQueue,
         Throttle::TableShare,
     ];
 
@@ -62,6 +64,7 @@ impl Throttle {
             Throttle::DedupMemory => "dedup_memory",
             Throttle::IntentMemory => "intent_memory",
             Throttle::ReadMemory => "read_memory",
+            Throttle::ReadQueue => "read_queue",
             Throttle::TableShare => "table_share",
         }
     }
@@ -93,6 +96,7 @@ impl Throttle {
             }
             Throttle::IntentMemory => "the node's memory for transactions in progress is full",
             Throttle::ReadMemory => "the node's memory for items that are being read is full",
+            Throttle::ReadQueue => "too many reads are waiting for the node's disk",
             Throttle::TableShare => {
                 "the cluster is overloaded, and this table has the most requests"
             }

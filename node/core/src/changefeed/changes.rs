@@ -30,11 +30,6 @@ pub(super) fn rows_from(partition: &Partition, start: Bytes) -> Rows {
     }
 }
 
-/// The smallest key after `key`.
-pub(super) fn successor(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
-}
-
 /// The changes that were made by `until_ms`, and the progress after the last of them.
 pub(super) fn changes_until(
     read: &RowsResponse,

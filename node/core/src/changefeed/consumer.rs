@@ -73,11 +73,18 @@ pub(super) enum Step {
 /// Work that repeatedly reads rows of a partition and derives requests from them. The requests of
 /// one read are a batch.
 pub(super) trait Job {
-    /// The read that continues after `at`, or `None` if the job has become obsolete. By default,
-    /// `at` is a position in the change log.
-    fn next_read(&self, _: &Context, partition: &Partition, at: &Bytes) -> Option<Rows> {
-        Some(Rows::changes_after(partition.state.group(), at, READ_BYTES))
+    /// The read that continues the task, or `None` if the job has become obsolete. By default, it
+    /// reads the change log.
+    fn next_read(&self, _: &Context, partition: &Partition, task: &Task) -> Option<Rows> {
+        Some(Rows::changes_after(
+            partition.state.group(),
+            &task.ahead().at,
+            READ_BYTES,
+        ))
     }
+
+    /// Called with the rows of a read, before they are planned.
+    fn on_read(&self, _: &mut Task, _: &RowsResponse) {}
 
     /// Derives the batch of a read. After an error, the read is retried.
     fn plan(

@@ -28,6 +28,7 @@
 //! | [`checkpoints`] | Replicates the progress of the consumers. |
 //! | `registry` | Finds the implementation of a consumer or a job. |
 //! | [`ttl`] | Deletes expired items. |
+//! | `expiry_times` | Tells TTL which rows it must read. |
 //! | [`index`] | Global indexes: propagation, backfill and tombstone GC. |
 //! | `stream` | DynamoDB Streams, which retain the log for their readers. |
 //! | `consumer` | The interface that a consumer of the change log implements. Start here. |
@@ -38,6 +39,7 @@
 mod changes;
 pub mod checkpoints;
 mod consumer;
+mod expiry_times;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub mod index;

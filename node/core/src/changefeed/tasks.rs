@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
+use super::expiry_times::ExpiryTimes;
 use super::safe_point::SafePoint;
 use crate::admission::background::Work;
 use crate::admission::{Charge, Usage};
@@ -137,6 +138,9 @@ pub(super) struct Task {
     pub(super) last_tombstone: u64,
     /// For tombstone GC: its `logged` offset when the log was last trimmed in this term.
     pub(super) trimmed_at: u64,
+    /// For TTL: the known expiry times, and the rows of the last page.
+    pub(super) expiry_times: Option<Box<ExpiryTimes>>,
+    pub(super) page: std::ops::Range<Bytes>,
 }
 
 impl Task {

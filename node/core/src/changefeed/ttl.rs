@@ -1,27 +1,33 @@
 //! Scans the partitions of tables with TTL, and deletes the items that have expired.
 
-use bytes::Bytes;
-
-use super::changes::{READ_BYTES, rows_from, successor};
+use super::changes::{READ_BYTES, rows_from};
 use super::consumer::{Job, Plan, PlanError};
+use super::expiry_times::ExpiryTimes;
 use super::index::entries::entries_to;
-use super::tasks::{Progress, RequestOutcome, TaskId, Tasks};
+use super::tasks::{Progress, RequestOutcome, Task, TaskId, Tasks};
 use crate::admission::background::Work;
 use crate::api::{
     Action, Entry, Error, Operation, RequestClass, Response, Row, Rows, RowsResponse, TtlFilter,
     Write,
 };
 use crate::context::Context;
+use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
+use crate::store::key_after;
 use crate::stored::{self, Undecodable};
 use crate::time::TICK_US;
 
 /// The pause between pages of a TTL scan, in µs. There is no pause while many items have expired.
 const EXPIRE_PAGE_US: u64 = 100_000;
-/// The number of partitions that a reactor scans at full pace. More scans slow each other down, so
-/// that a reactor reads at most 25 MB per second for them.
+/// The number of partitions that a node scans at full pace. More scans slow each other down, so
+/// that a node reads at most 25 MB per second for them.
 const FULL_PACE_SCANS: usize = 10;
+/// A page has found little if less than its size divided by this number has expired.
+const SPARSE_DIVISOR: u64 = 16;
+/// The pause after a pass is one interval for each this many pages that have found little. By
+/// default, that is ten times as long as reading them took.
+const SPARSE_PAGES_PER_INTERVAL: u64 = 30;
 /// The maximum number of expired items that are deleted per page.
 const EXPIRE_ROWS: u32 = 100;
 /// As in DynamoDB, an item that expired more than five years ago is not deleted.
@@ -30,38 +36,84 @@ pub(crate) const EXPIRE_AGE_S: u64 = 5 * 365 * 24 * 3600;
 /// Deletes the versions of expired items that it has read.
 pub(super) struct Expire;
 
+/// Selects the items of a partition that have expired by now.
+fn filter_of(cx: &Context, partition: &Partition) -> Option<TtlFilter> {
+    let ttl = partition.definition()?.record.ttl.as_ref()?;
+    let now_s = cx.trusted_ms() / 1000;
+    let uptime_s = cx.ticks * TICK_US / 1_000_000;
+    Some(TtlFilter {
+        attribute: ttl.attribute.clone(),
+        before_s: partition.state.expiry_bound_s(now_s, uptime_s),
+        after_s: now_s.saturating_sub(EXPIRE_AGE_S),
+    })
+}
+
+/// Returns whether the task has a page to read now. It begins a pass if an item can have expired.
+pub(super) fn is_due(task: &mut Task, cx: &Context, id: GroupId) -> bool {
+    let led = cx
+        .replicas
+        .leading(id)
+        .filter(|_| task.is_free(1, cx.now.mono_us));
+    let Some((state, filter)) = led.and_then(|(_, it)| Some((&it.state, filter_of(cx, it)?)))
+    else {
+        return false;
+    };
+    match &mut task.expiry_times {
+        Some(times) if times.is_valid(state, &filter) => times.begin_pass(filter),
+        times => {
+            *times = Some(Box::new(ExpiryTimes::new(state, filter)));
+            task.done = Progress::default();
+            true
+        }
+    }
+}
+
 impl Job for Expire {
-    fn next_read(&self, cx: &Context, partition: &Partition, at: &Bytes) -> Option<Rows> {
-        let ttl = partition.definition()?.record.ttl.as_ref()?;
-        let now_s = cx.trusted_ms() / 1000;
-        let uptime_s = cx.ticks * TICK_US / 1_000_000;
+    fn next_read(&self, cx: &Context, partition: &Partition, task: &Task) -> Option<Rows> {
+        let rows = task.expiry_times.as_ref()?.next_rows(&task.done.at)?;
         Some(Rows {
             max_rows: EXPIRE_ROWS,
-            expired: Some(TtlFilter {
-                attribute: ttl.attribute.clone(),
-                before_s: partition.state.expiry_bound_s(now_s, uptime_s),
-                after_s: now_s.saturating_sub(EXPIRE_AGE_S),
-            }),
-            ..rows_from(partition, at.max(&partition.state.start).clone())
+            expired: Some(filter_of(cx, partition)?),
+            end: rows.end,
+            ..rows_from(partition, rows.start)
         })
+    }
+
+    fn on_read(&self, task: &mut Task, read: &RowsResponse) {
+        if let Some(times) = &mut task.expiry_times
+            && let Some(rows) = times.next_rows(&task.done.at)
+        {
+            task.page = rows.start..read.last.as_deref().map_or(rows.end, key_after);
+            times.lower(&task.page, read.next_expiry_s.unwrap_or(u64::MAX));
+            let is_sparse = read.last.is_some()
+                && read.rows.len() < EXPIRE_ROWS as usize
+                && expired_bytes(read) < READ_BYTES / SPARSE_DIVISOR;
+            times.sparse_pages = times.sparse_pages.map(|it| it + u64::from(is_sparse));
+        }
     }
 
     fn plan(
         &self,
         tasks: &Tasks,
         cx: &Context,
-        _: TaskId,
+        id: TaskId,
         partition: &Partition,
         read: RowsResponse,
     ) -> Result<Plan, PlanError> {
-        let next = match &read.last {
-            Some(last) => Progress {
-                at: successor(last),
-                pause_after_us: expire_pause_us(&read, tasks.active_ttl_scans()),
+        let task = tasks.get(&id).ok_or(PlanError::NotReady)?;
+        let times = task.expiry_times.as_ref().ok_or(PlanError::NotReady)?;
+        let scans = tasks.active_ttl_scans().max(1) * cx.config.reactors as usize;
+        let next = match times.next_rows(&task.page.end) {
+            Some(rows) => Progress {
+                at: rows.start,
+                pause_after_us: read
+                    .last
+                    .as_ref()
+                    .map_or(0, |_| expire_pause_us(&read, scans)),
                 ..Default::default()
             },
             None => Progress {
-                pause_after_us: cx.config.tuning.ttl_interval_us,
+                pause_after_us: pass_pause_us(cx, times.sparse_pages.unwrap_or(0)),
                 ..Default::default()
             },
         };
@@ -75,16 +127,33 @@ impl Job for Expire {
         Ok(Plan { operations, next })
     }
 
+    fn on_planned(&self, task: &mut Task, plan: &Plan) {
+        if let Some(times) = task
+            .expiry_times
+            .as_mut()
+            .filter(|_| plan.next.at.is_empty())
+        {
+            times.end_pass();
+        }
+    }
+
     fn on_response(
         &self,
-        _: &mut Tasks,
+        tasks: &mut Tasks,
         cx: &mut Context,
         id: TaskId,
         result: Result<Response, Error>,
     ) -> RequestOutcome {
         if result.is_err() {
-            // Either the item has changed, or the next scan finds it again. Pause, because the
-            // leader may be overloaded.
+            // The next pass must find the item again. Pause, because the leader may be overloaded.
+            if let Some(Task {
+                expiry_times: Some(times),
+                page,
+                ..
+            }) = tasks.get_mut(&id)
+            {
+                times.lower(page, 0);
+            }
             return RequestOutcome::Pause(EXPIRE_PAGE_US);
         }
         // Transaction records do not count as expired items.
@@ -105,12 +174,23 @@ impl Job for Expire {
     }
 }
 
+fn expired_bytes(read: &RowsResponse) -> u64 {
+    read.rows
+        .iter()
+        .map(|row| (row.key.len() + row.value.len()) as u64)
+        .sum()
+}
+
+/// The pause after a pass in which `sparse_pages` pages have found little, in µs.
+pub(crate) fn pass_pause_us(cx: &Context, sparse_pages: u64) -> u64 {
+    cx.config.tuning.ttl_interval_us * (sparse_pages / SPARSE_PAGES_PER_INTERVAL).max(1)
+}
+
 /// The pause after a page of a TTL scan, given the number of active scans. There is none while
 /// pages hold many expired items, or items could expire faster than they are deleted.
 fn expire_pause_us(read: &RowsResponse, scans: usize) -> u64 {
-    let found = read.rows.iter().map(|row| row.key.len() + row.value.len());
     let has_many_expired =
-        read.rows.len() >= EXPIRE_ROWS as usize || found.sum::<usize>() as u64 >= READ_BYTES / 2;
+        read.rows.len() >= EXPIRE_ROWS as usize || expired_bytes(read) >= READ_BYTES / 2;
     if has_many_expired {
         0
     } else {
@@ -153,6 +233,8 @@ fn delete_records(table: u64, rows: &[Row]) -> Result<Option<Operation>, Undecod
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::admission::Charge;
     use crate::api;

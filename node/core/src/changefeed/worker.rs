@@ -5,6 +5,7 @@ use super::consumer::{LedPartition, Plan, PlanError, Step};
 use super::index::{backfill, propagate};
 use super::registry::{consumer_of, job_of};
 use super::tasks::{Batch, JobKind, Progress, TaskId, Tasks};
+use super::ttl;
 use crate::admission::Charge;
 use crate::admission::background::Work;
 use crate::api;
@@ -15,6 +16,7 @@ use crate::context::io::{Output, Request};
 use crate::context::replicas::Replicas;
 use crate::gateway::Requester;
 use crate::ids::GroupId;
+use crate::mutants::{Mutant, active};
 use crate::partition::ReadResult;
 use crate::partition::consumers::Consumer;
 
@@ -72,6 +74,20 @@ impl ChangefeedWorker {
         cx.counts.index_lag_ms = propagate::index_lag_ms(&self.tasks, cx);
     }
 
+    /// Notes the expiry times of the items that a partition has just written.
+    pub fn on_applied(&mut self, group: GroupId, batch: &crate::store::Batch) {
+        let task = self.tasks.get_mut(&TaskId {
+            group,
+            consumer: 0,
+            job: JobKind::Expire,
+        });
+        if let Some(times) = task.and_then(|task| task.expiry_times.as_mut())
+            && !active(Mutant::ExpiryIgnoresWrites)
+        {
+            times.on_applied(batch);
+        }
+    }
+
     /// Starts the tasks that wait for memory, as far as there is any.
     fn resume_waiting_tasks(&mut self, cx: &mut Context) {
         while let Some(&id) = self.tasks.waiting.front()
@@ -101,7 +117,8 @@ impl ChangefeedWorker {
         }
         let scan = led.task(0, JobKind::Expire);
         if expires {
-            self.start_task(cx, scan, term, Progress::default, |_| true);
+            let is_due = ttl::is_due(self.tasks.task(scan, term, Progress::default), cx, id);
+            self.start_task(cx, scan, term, Progress::default, |_| is_due);
         } else if self.tasks.get(&scan).is_some() {
             // An abandoned scan would still count as active, and slow down all others.
             self.tasks.forget(scan);
@@ -190,7 +207,7 @@ impl ChangefeedWorker {
         if !is_admitted || !task.is_free(job.batches_max(), now.mono_us) || !wanted(task.ahead()) {
             return;
         }
-        let (at, read_until) = (task.ahead().at.clone(), task.ahead().logged);
+        let read_until = task.ahead().logged;
         // A deposed leader must not send entries that a successor has already sent, and whose
         // tombstones it has purged.
         let replica = cx.replicas.get(&id.group);
@@ -206,7 +223,7 @@ impl ChangefeedWorker {
             return;
         }
         self.tasks.end_wait(id);
-        let read = partition.and_then(|(_, p)| job.next_read(cx, p, &at));
+        let read = partition.and_then(|(_, p)| job.next_read(cx, p, self.tasks.get(&id)?));
         let Some(operation) = read else {
             return self.tasks.forget(id);
         };
@@ -261,10 +278,11 @@ impl ChangefeedWorker {
             ReadResult::Response(Response::Rows(rows)) if !has_failed => rows,
             _ => return self.fail_task(cx, id),
         };
+        let job = job_of(id.job);
+        job.on_read(task, &rows);
         let Some((_, partition)) = cx.replicas.leading(group) else {
             return self.tasks.forget(id);
         };
-        let job = job_of(id.job);
         let definition = partition.definition().ok_or(PlanError::NotReady);
         let plan = match definition.and_then(|_| job.plan(&self.tasks, cx, id, partition, rows)) {
             Ok(plan) => plan,
@@ -479,6 +497,7 @@ mod tests {
         worker.tasks.task(id, term, Progress::default);
         worker.tasks.reads.insert(u64::MAX, (id, Charge::default()));
         let read = RowsResponse {
+            next_expiry_s: None,
             last: Some(row.key.clone()),
             rows: vec![row],
             log: None,

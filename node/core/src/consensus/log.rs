@@ -22,6 +22,8 @@ pub struct GroupLog {
     conf_state: ConfState,
     /// The index and term of the last applied entry, which a new snapshot would have.
     applied: (u64, u64),
+    /// The index before the first entry of the replica's catch-up log, if it has one.
+    pub catch_up_base: Option<u64>,
 }
 
 impl GroupLog {
@@ -54,6 +56,7 @@ impl GroupLog {
             hard_state,
             conf_state,
             applied,
+            catch_up_base: None,
         }
     }
 
@@ -63,6 +66,17 @@ impl GroupLog {
 
     pub fn base(&self) -> (u64, u64) {
         self.base
+    }
+
+    /// The index before the first entry that this replica can send, from memory or from the engine.
+    pub fn retained_base(&self) -> u64 {
+        self.base.0.min(self.catch_up_base.unwrap_or(u64::MAX))
+    }
+
+    /// Returns the applied entries after `index`, which must not be below the base.
+    pub fn applied_after(&self, index: u64) -> impl Iterator<Item = &Entry> {
+        let later = self.entries.iter().skip((index - self.base.0) as usize);
+        later.take_while(|entry| entry.index <= self.applied.0)
     }
 
     /// Returns the memory that all entries use, in bytes.

@@ -12,6 +12,8 @@ pub struct Counts {
     /// Appends that were sent from a snapshot catch-up log, because their entries had been
     /// truncated from the Raft log.
     pub catch_up_pages_sent: u64,
+    /// The current size of the catch-up logs, in bytes.
+    pub catch_up_log_bytes: u64,
     /// Pages of metadata snapshots, and of single large revisions, that were received and that
     /// another page followed.
     pub meta_snapshot_pages: u64,

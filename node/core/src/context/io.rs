@@ -49,6 +49,14 @@ pub struct TransactRead {
     pub deadline_us: u64,
 }
 
+/// The response to a chunk of a snapshot, with the node and the reactor that wait for it.
+#[derive(Debug)]
+pub struct PendingAck {
+    pub(crate) to: NodeId,
+    pub(crate) reactor: u32,
+    pub(crate) ack: crate::wire::SnapshotAck,
+}
+
 /// Why a metadata change has no outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetaError {
@@ -93,6 +101,8 @@ pub enum Input {
         pairs: Vec<(ColumnFamily, Bytes, Bytes)>,
         done: bool,
     },
+    /// The staging that preceded an [`Output::AwaitStaging`] is done.
+    Staged(PendingAck),
     /// A snapshot has been installed durably.
     Installed(GroupId),
     /// A new metadata view from reactor 0.
@@ -247,6 +257,8 @@ pub enum Output {
         stage: u64,
         pairs: Vec<(ColumnFamily, Bytes, Bytes)>,
     },
+    /// [`Input::Staged`] follows once all earlier data is staged, so that the disk paces the sender.
+    AwaitStaging(PendingAck),
     /// Discards a staging area.
     Unstage(u64),
     /// Replaces the ranges in `clear` with the staged data and `batch`. [`Input::Installed`]

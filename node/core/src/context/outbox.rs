@@ -165,6 +165,7 @@ impl Context {
         if message.get_msg_type() == MessageType::MsgHeartbeat {
             message.index = replica.group.committed();
         }
+        replica.group.announce_voters_index(&mut message);
         let (sent_at, echo) = replica.group.lease_timestamps(&message, now);
         // Messages of the metadata group are never delayed, because all nodes act on its
         // commits.

@@ -59,6 +59,8 @@ pub struct Replica {
     /// The read delegate allows no strong reads in that step.
     pub guarded_at: Option<u64>,
     pub acknowledged: AcknowledgedIndex,
+    /// The size of a partition and its stream on disk, in bytes, once this leader has measured it.
+    pub measured_bytes: Option<u64>,
     pub(super) place: Place,
 }
 
@@ -75,6 +77,7 @@ impl Replica {
             published: (0, 0),
             guarded_at: None,
             acknowledged: AcknowledgedIndex::default(),
+            measured_bytes: None,
             place: Place::default(),
         }
     }

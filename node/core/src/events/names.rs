@@ -11,6 +11,8 @@ pub enum Kind {
     ReplicaAdded,
     ReplicaRemoved,
     SnapshotInstalled,
+    SnapshotRefused,
+    CatchUpLogDropped,
     NodeUp,
     NodeDown,
     NodeFailed,
@@ -101,13 +103,15 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 48] = [
+    pub const ALL: [Kind; 50] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
         Kind::ReplicaAdded,
         Kind::ReplicaRemoved,
         Kind::SnapshotInstalled,
+        Kind::SnapshotRefused,
+        Kind::CatchUpLogDropped,
         Kind::NodeUp,
         Kind::NodeDown,
         Kind::NodeFailed,
@@ -161,6 +165,8 @@ impl Kind {
             Kind::ReplicaAdded => "replica_added",
             Kind::ReplicaRemoved => "replica_removed",
             Kind::SnapshotInstalled => "snapshot_installed",
+            Kind::SnapshotRefused => "snapshot_refused",
+            Kind::CatchUpLogDropped => "catch_up_log_dropped",
             Kind::NodeUp => "node_up",
             Kind::NodeDown => "node_down",
             Kind::NodeFailed => "node_failed",
@@ -215,6 +221,8 @@ impl Kind {
             Kind::ReplicaAdded => "a replica was added to a partition",
             Kind::ReplicaRemoved => "a replica was removed from a partition",
             Kind::SnapshotInstalled => "a replica installed a snapshot",
+            Kind::SnapshotRefused => "a snapshot does not fit on the volume",
+            Kind::CatchUpLogDropped => "a replica dropped entries that another one lacks",
             Kind::NodeUp => "a node is up",
             Kind::NodeDown => "a node is down",
             Kind::NodeFailed => "a node was marked failed",
@@ -272,6 +280,8 @@ impl Kind {
             self,
             Kind::NodeDown
                 | Kind::NodeFailed
+                | Kind::SnapshotRefused
+                | Kind::CatchUpLogDropped
                 | Kind::NodeUnregistered
                 | Kind::NodeUnhealthy
                 | Kind::LinkBroken
@@ -360,7 +370,10 @@ impl Kind {
             Kind::HintsDelivered => vec![Reason::Completed],
             Kind::RegionUp | Kind::RepairResumed | Kind::LinkRestored => vec![Reason::Reachable],
             Kind::RegionDown | Kind::RepairStalled | Kind::LinkBroken => vec![Reason::Unreachable],
-            Kind::RegionSuspended => vec![Reason::Size, Reason::LowDiskSpace],
+            Kind::SnapshotRefused => vec![Reason::LowDiskSpace],
+            Kind::CatchUpLogDropped | Kind::RegionSuspended => {
+                vec![Reason::Size, Reason::LowDiskSpace]
+            }
             Kind::RegionRemoved => vec![Reason::Unreachable, Reason::Size],
             Kind::CatchUpStarted => vec![Reason::Outage],
             Kind::CatchUpEnded => vec![Reason::Completed, Reason::Unreachable, Reason::Timeout],

@@ -458,9 +458,10 @@ impl Gateway {
             }
             if let Response::Page(paged) = &mut response
                 && paged.last.is_none()
+                && paged.resume_at.is_none()
                 && !active(Mutant::PageEndsAtSplit)
             {
-                paged.split_boundary = pending.page_limits.remove(&reply.attempt);
+                paged.resume_at = pending.page_limits.remove(&reply.attempt);
             }
             return self.complete(id, Ok(response), now, actions);
         }
@@ -1071,7 +1072,7 @@ mod tests {
                 Some(GatewayAction::Reply {
                     result: Ok(Response::Page(paged)),
                     ..
-                }) => paged.split_boundary,
+                }) => paged.resume_at,
                 other => panic!("{other:?}"),
             }
         };

@@ -45,10 +45,18 @@ pub fn page_of(
     if paged.last.is_none() {
         let is_deleted = |row: &&Row| Record::parse(&row.value).is_ok_and(|it| it.tombstone);
         paged.tombstones = merged.rows.iter().filter(is_deleted).count() as u64;
-        paged.last = merged.last.clone();
+        if let Some(covered) = &merged.last {
+            let row = if page.reverse {
+                merged.rows.first()
+            } else {
+                merged.rows.last()
+            };
+            read::end_early(&mut paged, page, row.map(|row| row.key.clone()), covered);
+            return Ok(paged);
+        }
     }
     let partition = merged.log.as_ref().filter(|_| paged.last.is_none());
-    paged.split_boundary = partition.and_then(|it| {
+    paged.resume_at = partition.and_then(|it| {
         if page.reverse {
             (it.start > page.start).then(|| it.start.clone())
         } else {

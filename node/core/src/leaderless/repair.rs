@@ -26,15 +26,17 @@ use super::gateway::Shared;
 use super::peers::{call, event, nodes_of};
 use super::replica::{FANOUT, LocalReplica, expires_items};
 use crate::admission::background::Work;
+use crate::changefeed::ttl::pass_pause_us;
 use crate::context::Context;
 use crate::context::config::Config;
 use crate::context::io::{Fatal, Output};
 use crate::events::{Kind, Reason};
 use crate::ids::{NodeId, RequestId};
 use crate::meta::leaderless::{leaf_of, leaf_start};
-use crate::meta::records::GroupRecord;
+use crate::meta::records::{GroupRecord, TtlSettings};
 use crate::mutants::{Mutant, active};
 use crate::scheduler::plan::needs_repair;
+use crate::store::key_after;
 use crate::wire::quorum::{
     CallId, ReplicaCall, ReplicaResponse, RowList, ScanOutput, ScanRows, TreeNode, Watermarks,
 };
@@ -103,6 +105,21 @@ pub struct Memory {
     swept_at_us: Option<u64>,
     /// The number of rounds in a row in which a source has failed.
     failed_rounds: u32,
+    /// The running or the last sweep for expired items.
+    expiry: Option<ExpirySweep>,
+}
+
+/// A sweep of all rows. It is repeated only if they have changed, or if an item can have expired.
+#[derive(Clone, Debug)]
+struct ExpirySweep {
+    /// The table's settings and the hash of the replica's tree at its beginning.
+    covers: (TtlSettings, u64),
+    /// The earliest expiry that it has seen, in seconds since the Unix epoch.
+    earliest_s: u64,
+    /// The pages that had nothing to delete. The first sweep counts none.
+    sparse_pages: Option<u64>,
+    /// When it ended, in monotonic µs.
+    ended_us: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -145,10 +162,6 @@ pub struct Env<'a> {
     pub cx: &'a mut Context,
     pub shared: &'a mut Shared,
     pub replica: &'a LocalReplica,
-}
-
-fn after(row: &[u8]) -> Bytes {
-    [row, &[0]].concat().into()
 }
 
 impl Round {
@@ -355,7 +368,7 @@ impl Round {
                 self.page_end = response
                     .last
                     .as_deref()
-                    .map_or(self.page_end.clone(), after);
+                    .map_or(self.page_end.clone(), key_after);
                 let (me, rows) = (env.cx.config.node, response.rows);
                 self.ask(env, Stage::Merge, me, ReplicaCall::Merge(RowList { rows }));
             }
@@ -370,8 +383,21 @@ impl Round {
                 let next = response
                     .last
                     .as_deref()
-                    .map_or(self.page_end.clone(), after);
+                    .map_or(self.page_end.clone(), key_after);
                 self.memory.sweep_from = Some(next);
+                if let Some(sweep) = self
+                    .memory
+                    .expiry
+                    .as_mut()
+                    .filter(|it| it.ended_us.is_none())
+                {
+                    sweep.earliest_s = sweep
+                        .earliest_s
+                        .min(response.next_expiry_s.unwrap_or(u64::MAX));
+                    sweep.sparse_pages = sweep
+                        .sparse_pages
+                        .map(|it| it + u64::from(response.count == 0));
+                }
                 self.sweep(env);
             }
         }
@@ -503,7 +529,7 @@ impl Round {
         let Some(span) = self.spans.front().cloned() else {
             return self.next_page(env);
         };
-        self.page_end = response.last.as_deref().map_or(span.end, after);
+        self.page_end = response.last.as_deref().map_or(span.end, key_after);
         self.known = response.hashes;
         if response.last.is_none() {
             return self.fetch(env);
@@ -541,7 +567,7 @@ impl Round {
     /// Moves past the current page, or only past `last` if the source's scan has ended there.
     fn end_page(&mut self, env: &mut Env, last: Option<Bytes>) {
         if let Some(span) = self.spans.front_mut() {
-            span.start = last.as_deref().map_or(self.page_end.clone(), after);
+            span.start = last.as_deref().map_or(self.page_end.clone(), key_after);
             if span.start >= span.end {
                 self.spans.pop_front();
             }
@@ -597,17 +623,43 @@ impl Round {
         self.sweep(env);
     }
 
-    fn sweep(&mut self, env: &mut Env) {
-        let now_us = env.cx.now.mono_us;
-        let (group, tuning) = (&self.group, env.cx.config.tuning);
-        let expires = expires_items(env.cx, group);
-        let interval_us = if expires {
-            tuning.ttl_interval_us
-        } else {
-            tuning.leaderless.tombstone_ms * 1000 / SWEEPS_PER_RETENTION
+    /// Returns whether a sweep for expired items is running, and begins one if it is due.
+    fn sweeps_for_expiry(&mut self, env: &Env) -> bool {
+        let (cx, memory) = (&*env.cx, &mut self.memory);
+        let table = cx.view.state.tables.get(&self.group.table);
+        let ttl = table.and_then(|table| table.ttl.clone());
+        let Some(ttl) = ttl.filter(|_| expires_items(cx, &self.group)) else {
+            memory.expiry = None;
+            return false;
         };
+        let covers = (ttl, env.replica.tree.root().hash);
+        if let Some(last) = &memory.expiry {
+            let Some(ended_us) = last.ended_us else {
+                return true;
+            };
+            let pause_us = pass_pause_us(cx, last.sparse_pages.unwrap_or(0));
+            let is_current = last.covers == covers && last.earliest_s >= cx.trusted_ms() / 1000;
+            if is_current || cx.now.mono_us < ended_us + pause_us {
+                return false;
+            }
+        }
+        memory.sweep_from = None;
+        memory.expiry = Some(ExpirySweep {
+            covers,
+            earliest_s: u64::MAX,
+            sparse_pages: memory.expiry.as_ref().map(|_| 0),
+            ended_us: None,
+        });
+        true
+    }
+
+    fn sweep(&mut self, env: &mut Env) {
+        let (now_us, expires) = (env.cx.now.mono_us, self.sweeps_for_expiry(env));
+        let (group, tuning) = (&self.group, env.cx.config.tuning);
+        let interval_us = tuning.leaderless.tombstone_ms * 1000 / SWEEPS_PER_RETENTION;
         let is_due = { self.memory.swept_at_us }.is_none_or(|at_us| now_us >= at_us + interval_us);
-        if !is_due || self.is_filling(&env.cx.config) || now_us >= self.sweep_until_us {
+        if !(is_due || expires) || self.is_filling(&env.cx.config) || now_us >= self.sweep_until_us
+        {
             self.is_done = true;
             return;
         }
@@ -622,6 +674,9 @@ impl Round {
         };
         let Some(span) = span.filter(|span| span.start < span.end) else {
             self.memory.swept_at_us = Some(now_us);
+            if let Some(sweep) = &mut self.memory.expiry {
+                sweep.ended_us.get_or_insert(now_us);
+            }
             self.is_done = true;
             return;
         };

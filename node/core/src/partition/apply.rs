@@ -40,6 +40,7 @@ impl Partition {
             self.state.end_entry(entry);
         }
         self.state.store(&mut fx.batch);
+        self.sample_writes(&fx.batch);
         self.charge_retained_memory();
         group.applied(last.index, last.term);
         if group.is_leader() && last.term == group.term() {

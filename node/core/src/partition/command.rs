@@ -4,7 +4,7 @@
 //! of a new term. Fields may be added, but never changed or removed.
 
 use bytes::{BufMut, Bytes, BytesMut};
-pub use kv_api::change_log::{Cause, ChangeRecord};
+pub use kv_api::change_log::{Cause, ChangeRecord, ChangeSummary};
 use prost::Message;
 
 use super::consumers::ConsumerKind;
@@ -145,10 +145,15 @@ pub struct RowWrite {
     /// The resulting changes to the item and index entry counts.
     #[prost(message, repeated, tag = "40")]
     pub counts: Vec<super::counts::Count>,
-    /// Whether the write is omitted from the change log, because only global indexes consume the
-    /// log and the write changes none of their entries.
+    /// Whether the write is omitted from the change log, because no consumer needs it.
     #[prost(bool, tag = "41")]
     pub unlogged: bool,
+    /// Whether the change log omits the new item.
+    #[prost(bool, tag = "42")]
+    pub omits_new: bool,
+    /// Set if the change log omits one of the two items.
+    #[prost(message, optional, tag = "43")]
+    pub summary: Option<ChangeSummary>,
     /// The member that sent a replicated write.
     #[prost(fixed64, tag = "141")]
     pub sender: u64,

@@ -367,12 +367,12 @@ mod tests {
 
     #[test]
     fn new_consumer_waits_for_intents_without_old_item() {
-        for lacks_old in [false, true] {
+        for is_partial in [false, true] {
             let mut partition = partition(Vec::new());
             let streamed = definition(&[], &[(9, 0)]);
             let change = partition.consumer_update(&streamed, 10).unwrap();
             let intent = Intent {
-                lacks_old,
+                is_partial,
                 ..Default::default()
             };
             partition
@@ -380,9 +380,9 @@ mod tests {
                 .intents_mut()
                 .load(Bytes::from_static(b"row"), intent);
             apply(&mut partition, change.clone(), 20);
-            assert_eq!(partition.state.is_logged(), !lacks_old);
+            assert_eq!(partition.state.is_logged(), !is_partial);
             let again = partition.consumer_update(&streamed, 10);
-            assert_eq!(again, lacks_old.then(|| change.clone()));
+            assert_eq!(again, is_partial.then(|| change.clone()));
             *partition.state.intents_mut() = Default::default();
             apply(&mut partition, change, 21);
             assert!(partition.state.is_logged());

@@ -15,8 +15,8 @@
 //!   follows from the record, or that comes from a coordinator that will never commit.
 //! - All writes of a transaction get one version, its commit timestamp. That is the greatest of its
 //!   prepare timestamps, and every participant advances its clock past it.
-//! - No change log consumer is registered while an intent lacks the old item
-//!   ([`Intent::lacks_old`]). A leader that knows of a consumer creates no more such intents.
+//! - No change log consumer is registered while an intent is only partly logged
+//!   ([`Intent::is_partial`]). A leader that knows of a consumer creates no more such intents.
 //! - The read delegate serves no strong read while intents exist, nor in the step that removes the
 //!   last one.
 //!
@@ -75,10 +75,10 @@ pub struct Intent {
     /// expiry applies.
     #[prost(uint64, tag = "4")]
     pub expires_at: u64,
-    /// Whether `write` omits the row's existing item, because the change log had no consumer. No
+    /// Whether `write` omits something from the change log that its consumers did not need. No
     /// consumer may be registered while such an intent exists.
     #[prost(bool, tag = "5")]
-    pub lacks_old: bool,
+    pub is_partial: bool,
     /// The HLC timestamp of the evaluation. The transaction cannot commit at an earlier one.
     #[prost(uint64, tag = "80")]
     pub prepared_at: u64,
@@ -132,9 +132,9 @@ impl Intents {
         self.by_row.is_empty()
     }
 
-    /// Returns whether any intent [lacks the old item](Intent::lacks_old).
-    pub fn any_lacks_old(&self) -> bool {
-        self.by_row.values().any(|intent| intent.lacks_old)
+    /// Returns whether any intent [is only partly logged](Intent::is_partial).
+    pub fn has_partial(&self) -> bool {
+        self.by_row.values().any(|intent| intent.is_partial)
     }
 
     /// Returns the earliest prepare timestamp.

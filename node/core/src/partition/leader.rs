@@ -41,6 +41,7 @@ pub(super) struct Leader {
     pub resolutions: Resolutions,
     pub archive_requests: ArchiveRequests,
     pub deletes: DeleteVersions,
+    pub written: super::stream_size::WriteSample,
 }
 
 impl Leader {

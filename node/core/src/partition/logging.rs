@@ -6,77 +6,102 @@
 //! | Each entry is new, changes in place, or does not exist. | The new item |
 //! | An entry is removed or moves, or some change while others do not. | Both items |
 //!
-//! A stream may expose either item, so both are always logged if the table has a stream. Other
-//! regions need at least the new item of every local write. An archive needs every new item, and
-//! the old item until its first scan is complete.
+//! A stream needs the images of its view type for every write that changes the item. Other regions
+//! need the new item of every local write. An archive needs every new item, and the old item until
+//! its first scan is complete.
 
 use bytes::Bytes;
 
-use super::Partition;
+use super::command::{ChangeSummary, RowWrite};
 use super::consumers::{Consumer, ConsumerKind};
+use super::{Partition, TableDefinition};
 use crate::mutants::{Mutant, active};
 
-/// The parts of a write that the consumers of the change log need.
+/// Where a write comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Needed {
-    Nothing,
-    /// Only the new item. The consumers behave the same whether or not an old item existed.
-    New,
-    OldAndNew,
+pub(super) enum Source {
+    Local,
+    Transaction,
+    OtherRegion,
+}
+
+impl RowWrite {
+    /// Whether a consumer could need more of this write than the change log gets.
+    pub(super) fn is_partly_logged(&self) -> bool {
+        self.unlogged || self.summary.is_some()
+    }
 }
 
 impl Partition {
-    /// Returns what the consumers need of this write. Every consumer that exists when the write is
-    /// applied is known now: it is in the replica state if an earlier leader registered it, or in
-    /// the table definition if this leader does. An index that is registered later gets the item
-    /// from its backfill.
-    pub(super) fn consumers_need(
+    /// Removes from `write` what no consumer needs. `old` and `new` are its encoded items.
+    ///
+    /// Every consumer that exists when the write is applied is known now: it is in the replica
+    /// state if an earlier leader registered it, or in the table definition if this leader does. An
+    /// index that is registered later gets the item from its backfill.
+    pub(super) fn reduce_logging(
         &self,
-        row: &[u8],
+        write: &mut RowWrite,
         old: Option<&Bytes>,
         new: Option<&Bytes>,
-        is_local: bool,
-    ) -> Needed {
-        let Some(definition) = &self.definition else {
-            return Needed::OldAndNew;
+        source: Source,
+    ) {
+        let Some(definition) = self.definition().filter(|it| self.may_log_less(it, source)) else {
+            return;
         };
-        let archives = definition.record.archives();
-        let is_known = |consumer: &Consumer| match consumer.kind() {
-            ConsumerKind::Index => definition.index(consumer.id).is_some(),
-            ConsumerKind::TombstoneGc | ConsumerKind::Region => true,
-            ConsumerKind::Stream => false,
-            ConsumerKind::Archive => archives.iter().any(|archive| archive.id == consumer.id),
-        };
-        let needs_less = self.state.named_consumers.is_empty()
-            && definition.record.streams.is_empty()
-            && archives.iter().all(|archive| !archive.needs_old_images)
-            && self.state.consumers.iter().all(is_known);
-        if !needs_less {
-            return Needed::OldAndNew;
-        }
-        if active(Mutant::LogsNothingDuringBackfill)
-            && definition.record.indexes.iter().any(|i| i.backfilling)
-        {
-            return Needed::Nothing;
-        }
-        let mut changes = !archives.is_empty() || (is_local && self.feeds_regions());
-        let mut needs_old = false;
+        let record = &definition.record;
+        let (mut changes_indexes, mut needs_old) = (false, false);
         for index in &definition.global {
-            let Ok((before, after)) = definition.entries(index, row, old, new) else {
-                return Needed::OldAndNew;
+            let Ok((before, after)) = definition.entries(index, &write.row, old, new) else {
+                return;
             };
             let is_same = before == after;
-            changes |= !is_same;
+            changes_indexes |= !is_same;
             // Without the old item, an unchanged entry would be rewritten and an obsolete entry
             // would not be deleted.
             needs_old |= before
                 .is_some_and(|before| is_same || after.is_none_or(|after| after.row != before.row));
         }
-        match (changes, needs_old && !active(Mutant::LogsNoOldItems)) {
-            (false, _) => Needed::Nothing,
-            (true, false) => Needed::New,
-            (true, true) => Needed::OldAndNew,
+        changes_indexes &= !(active(Mutant::LogsNothingDuringBackfill)
+            && record.indexes.iter().any(|index| index.backfilling));
+        needs_old &= changes_indexes && !active(Mutant::LogsNoOldItems);
+        let is_sent = source != Source::OtherRegion || active(Mutant::EchoesReplicated);
+        let mut needs_new =
+            changes_indexes || !record.archives().is_empty() || is_sent && self.feeds_regions();
+        write.unlogged = !needs_new;
+        let changes_item = old != new;
+        for stream in record.streams.iter().filter(|_| changes_item) {
+            let mut consumers = self.state.consumers.iter();
+            if !consumers.any(|it| it.id == stream.id && !it.end_position.is_empty()) {
+                write.unlogged = false;
+                needs_new |= stream.view().has_new_image();
+                needs_old |= stream.view().has_old_image() && !active(Mutant::StreamLacksOldImage);
+            }
         }
+        let omits_old = write.old.take_if(|_| !needs_old).is_some();
+        write.omits_new = new.is_some() && !needs_new;
+        write.summary = (omits_old || write.omits_new).then_some(ChangeSummary {
+            had_item: old.is_some(),
+            has_item: new.is_some(),
+            changes_item,
+            changes_indexes,
+        });
+    }
+
+    /// Whether `definition` tells what all consumers need.
+    fn may_log_less(&self, definition: &TableDefinition, source: Source) -> bool {
+        let (record, consumers) = (&definition.record, &self.state.consumers);
+        let is_known = |consumer: &Consumer| match consumer.kind() {
+            ConsumerKind::Index => definition.index(consumer.id).is_some(),
+            ConsumerKind::TombstoneGc | ConsumerKind::Region => true,
+            ConsumerKind::Stream => record.streams.iter().any(|it| it.id == consumer.id),
+            ConsumerKind::Archive => record.archives().iter().any(|it| it.id == consumer.id),
+        };
+        // A new consumer waits for the intents that are partly logged, so no more may follow.
+        let is_registered = |(id, _)| consumers.iter().any(|consumer| consumer.id == id);
+        (source != Source::Transaction || record.change_log_consumers().all(is_registered))
+            && self.state.named_consumers.is_empty()
+            && record.archives().iter().all(|it| !it.needs_old_images)
+            && consumers.iter().all(is_known)
     }
 }
 
@@ -87,6 +112,7 @@ mod tests {
     use kv_model::value::AttributeValue;
 
     use super::*;
+    use crate::api::tables::StreamView;
     use crate::api::{Action, Write};
     use crate::meta::records::{Index, KeyAttribute, ProjectionKind, Stream, Table};
     use crate::partition::command::{CommandKind, ReplicaState};
@@ -94,6 +120,15 @@ mod tests {
     use crate::partition::encode_record;
     use crate::time::HlcTimestamp;
     use crate::wire::Forward;
+
+    #[derive(Debug, PartialEq)]
+    enum Needed {
+        Nothing,
+        Key,
+        Old,
+        New,
+        OldAndNew,
+    }
 
     const OWN: [(u64, ConsumerKind); 2] = [
         (9, ConsumerKind::Index),
@@ -158,11 +193,13 @@ mod tests {
         let Some(CommandKind::Write(write)) = decided.expect("the write is accepted").0.kind else {
             panic!("expected a write command");
         };
-        match (write.unlogged, write.old) {
-            (true, None) => Needed::Nothing,
-            (false, None) => Needed::New,
-            (false, Some(_)) => Needed::OldAndNew,
-            (true, Some(_)) => panic!("an unlogged write carries an old item"),
+        match (write.unlogged, write.old, write.omits_new) {
+            (true, None, _) => Needed::Nothing,
+            (false, None, true) => Needed::Key,
+            (false, Some(_), true) => Needed::Old,
+            (false, None, false) => Needed::New,
+            (false, Some(_), false) => Needed::OldAndNew,
+            (true, Some(_), _) => panic!("an unlogged write carries an old item"),
         }
     }
 
@@ -178,11 +215,26 @@ mod tests {
             let consumers = [OWN[0], (10, kind)];
             assert_eq!(logged(&keys, &consumers, put("other")), Needed::OldAndNew);
         }
-        let streamed = Table {
-            streams: vec![Stream::default()],
-            ..keys
-        };
-        assert_eq!(logged(&streamed, &OWN, put("other")), Needed::OldAndNew);
+    }
+
+    #[test]
+    fn stream_gets_only_the_images_of_its_view() {
+        for (view, needed) in [
+            (StreamView::KeysOnly, Needed::Key),
+            (StreamView::OldImage, Needed::Old),
+            (StreamView::NewImage, Needed::New),
+            (StreamView::NewAndOldImages, Needed::OldAndNew),
+        ] {
+            let mut table = table(&[("indexed", ProjectionKind::KeysOnly)]);
+            table.streams.push(Stream {
+                id: 20,
+                view: view as i32,
+                ..Default::default()
+            });
+            assert_eq!(logged(&table, &OWN, put("other")), needed);
+            assert_eq!(logged(&table, &OWN, put("")), Needed::Nothing);
+            assert_eq!(logged(&table, &OWN, put("indexed")), Needed::OldAndNew);
+        }
     }
 
     #[test]

@@ -29,6 +29,7 @@
 //! | `responses` | Builds error responses. |
 //! | [`dedup`] | Deduplicates retried requests. |
 //! | [`split`] | Proposes splits, and waits for an expected leader. |
+//! | `stream_size` | Chooses where a partition with a large stream splits. |
 //! | `writes` | Admits, evaluates and proposes writes. |
 //!
 //! ```text
@@ -96,6 +97,7 @@ pub mod replicated;
 mod responses;
 pub mod split;
 mod state;
+mod stream_size;
 mod writes;
 
 pub use self::definition::TableDefinition;

@@ -22,7 +22,7 @@ use prost::Message;
 use super::Partition;
 use super::command::{Cause, Command, CommandKind, RowWrite};
 use super::counts::Count;
-use super::logging::Needed;
+use super::logging::Source;
 use super::regions::RegionState;
 use super::responses::{check_deadline, rejection};
 use crate::api::regions::Replicate;
@@ -294,23 +294,20 @@ impl Partition {
             Some(definition) => definition.local_entries(row, old, new, timestamp, &mut counts)?,
             None => Vec::new(),
         };
-        let needed = self.consumers_need(row, old, new, active(Mutant::EchoesReplicated));
         let vector = incoming.version_vector();
         let record = encode(timestamp.0, &vector, incoming.tombstone, incoming.payload);
-        let write = RowWrite {
+        let mut write = RowWrite {
             row: row.clone(),
             record: Some(record),
-            old: old_record
-                .filter(|_| old.is_some() && needed == Needed::OldAndNew)
-                .cloned(),
+            old: old_record.filter(|_| old.is_some()).cloned(),
             entries,
             cause: Cause::Replication.into(),
             counts,
-            unlogged: needed == Needed::Nothing,
             sender: replicate.sender,
             old_tombstone_bytes: tombstone_bytes(row, stored.as_ref()),
             ..Default::default()
         };
+        self.reduce_logging(&mut write, old, new, Source::OtherRegion);
         Ok((Some(write), findings))
     }
 }

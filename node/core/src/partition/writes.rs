@@ -16,7 +16,7 @@ use super::counts::Count;
 use super::dedup::Known;
 use super::intents::ATTEMPT_TIMEOUT_MS;
 use super::intents::{Intent, PrepareRow};
-use super::logging::Needed;
+use super::logging::Source;
 use super::replicated::tombstone_bytes;
 use super::responses::{check_deadline, depends_on_read, rejection, throttled};
 use super::{
@@ -354,24 +354,13 @@ impl Partition {
         };
         let is_read =
             self.state.is_logged() || self.definition.as_ref().is_some_and(|d| d.has_consumers());
-        let needed = match (attempt, is_read) {
-            // More consumers may be registered before the intent is resolved. Only the first
-            // consumer waits for existing intents.
-            (Some(_), true) => Needed::OldAndNew,
-            (None, true) => {
-                self.consumers_need(&write.row, old_item.as_ref(), mutation.new.as_ref(), true)
-            }
-            // Nothing is logged at apply time anyway.
-            (_, false) => Needed::New,
-        };
-        let lacks_old = old_item.is_some() && !is_read;
         let (new, is_expiry) = (mutation.new.as_ref(), expires(forward));
         let record = self.local_record(parsed.as_ref(), new, is_expiry, timestamp);
         let old_tombstone_bytes = tombstone_bytes(&write.row, parsed.as_ref());
-        let what = RowWrite {
+        let mut what = RowWrite {
             row: write.row.clone(),
             record,
-            old: old.filter(|_| old_item.is_some() && needed == Needed::OldAndNew),
+            old: old.filter(|_| old_item.is_some() && is_read),
             outcome: Outcome {
                 written: Some(written.clone()),
                 ..Default::default()
@@ -386,10 +375,15 @@ impl Partition {
             }
             .into(),
             counts,
-            unlogged: needed == Needed::Nothing,
             old_tombstone_bytes,
             ..Default::default()
         };
+        let mut is_partial = old_item.is_some();
+        if is_read {
+            let source = attempt.map_or(Source::Local, |_| Source::Transaction);
+            self.reduce_logging(&mut what, old_item.as_ref(), new, source);
+            is_partial = what.is_partly_logged();
+        }
         let what = match attempt {
             None => CommandKind::Write(what),
             Some(attempt) => {
@@ -407,7 +401,7 @@ impl Partition {
                         write: (!checks).then_some(write),
                         id: Some(forward.id),
                         expires_at: timestamp.plus_ms(ATTEMPT_TIMEOUT_MS).0,
-                        lacks_old: lacks_old && !checks,
+                        is_partial: is_partial && !checks,
                         prepared_at: timestamp.0,
                     },
                 })

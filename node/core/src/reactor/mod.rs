@@ -63,7 +63,6 @@ use crate::replica::follower_leases::FollowerLeases;
 use crate::replica::lifecycle::Lifecycle;
 use crate::replica::recover::read_states;
 use crate::replica::snapshot::Snapshots;
-use crate::replica::snapshot::catch_up::delete_catch_up_logs;
 use crate::reporting::Reporter;
 use crate::rollback::{self, RollbackCheck};
 use crate::scrub::Scrubber;
@@ -142,8 +141,11 @@ impl Reactor {
             served_reads: (false, 0),
             has_replayed: false,
         };
-        delete_catch_up_logs(&mut reactor.cx, store)?;
         reactor.lifecycle.recover(&mut reactor.cx, store, logs)?;
+        reactor
+            .snapshots
+            .catch_up_logs
+            .recover(&mut reactor.cx, store)?;
         reactor
             .leaderless
             .replicas

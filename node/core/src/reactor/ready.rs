@@ -149,7 +149,7 @@ impl Reactor {
         if leads && !replica.was_leader {
             self.cx.counts.elections += 1;
         }
-        replica.was_leader = leads;
+        (replica.was_leader, replica.measured_bytes) = (leads, None);
         match &mut replica.machine {
             StateMachine::Partition(partition) => partition.on_role_change(&replica.group, &mut fx),
             StateMachine::Metadata(metadata) => metadata.on_role_change(&replica.group, &mut sends),
@@ -218,9 +218,10 @@ impl Reactor {
             Ok(changed) => changed,
             Err(error) => return self.stop_replica(id, &error),
         };
+        self.changefeed.on_applied(id, &fx.batch);
         self.snapshots
             .catch_up_logs
-            .keep(id, committed, &mut fx.batch);
+            .on_applied(group, committed, &mut fx.batch);
         // This must precede the batch, which may already use the new version.
         self.cx.learn_version(raised);
         let split_children = std::mem::take(&mut fx.split_children);

@@ -149,7 +149,9 @@ impl Reactor {
                 self.leaderless
                     .replicas
                     .on_flushed(&mut self.cx.log, number);
-                if let Some(applied) = self.flush.on_flushed(&mut self.cx, &self.snapshots, number)
+                if let Some(applied) =
+                    self.flush
+                        .on_flushed(&mut self.cx, &mut self.snapshots, number)
                     && self.lifecycle.splits_flushed(&applied)
                 {
                     self.reapply_view();
@@ -164,6 +166,7 @@ impl Reactor {
                 .on_computed(&mut self.cx, group, index, checksum),
             Input::Corrupt(group) => self.cx.transfer_to_next_voter(group),
             Input::CorruptSnapshot(transfer) => {
+                self.snapshots.on_unreadable_page(&mut self.cx, transfer);
                 if let Some(group) = self.snapshots.senders.group_of(transfer) {
                     self.cx.transfer_to_next_voter(group);
                 }
@@ -176,6 +179,7 @@ impl Reactor {
             } => self
                 .snapshots
                 .on_snapshot_piece(&mut self.cx, transfer, pairs, done),
+            Input::Staged(ack) => ack.send(&mut self.cx),
             Input::Installed(group) => self.on_installed(group),
             Input::View(view) => self.on_view(view),
             Input::Cancel(tokens) => {
@@ -199,6 +203,7 @@ impl Reactor {
                 }
             }
             Input::DiskGrew => {
+                self.cx.config.admission.volume.forget_refusals();
                 self.cx.admission.low_space_backoff.forget();
                 self.cx.admission.full_disk_backoff.forget();
             }

@@ -531,6 +531,7 @@ mod tests {
         sender.tasks.insert(id, task);
         sender.reads.insert(7, (id, Charge::default()));
         let read = RowsResponse {
+            next_expiry_s: None,
             last: Some(row.key.clone()),
             rows: vec![row],
             log: None,

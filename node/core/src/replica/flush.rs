@@ -35,7 +35,7 @@ const FLUSH_STAGGER_BYTES: usize = 2 << 20;
 const REQUESTED_FLUSH_DIVISOR: usize = 4;
 /// The maximum interval between flushes if anything was applied, in µs.
 const FLUSH_US: u64 = 60_000_000;
-/// A follower retains this many entries, in case it becomes the leader of replicas that lag
+/// A follower retains this many entries, in case it becomes the leader of a learner that lags
 /// slightly.
 const RETAINED_ENTRIES: usize = 256;
 /// The retained entries take at most the flush limit divided by this number.
@@ -44,8 +44,8 @@ const RETAINED_BYTES_DIVISOR: usize = 32;
 /// `RETAINED_ENTRIES` entries would be dropped, or if it exceeds the flush limit divided by this
 /// number.
 const SMALL_LOG_DIVISOR: usize = 4096;
-/// After a flush, all logs of a reactor take at most this multiple of the flush limit. A node that
-/// restarts catches up from the logs unless more than that was written in its absence.
+/// After a flush, all logs of a reactor take at most this multiple of the flush limit, apart from
+/// those that have just begun to move to a catch-up log. That begins at half of this size.
 pub const LOGS_MAX: usize = 4;
 
 type AppliedIndexes = Vec<(GroupId, ReplicaId, u64)>;
@@ -153,7 +153,7 @@ impl FlushPolicy {
     pub fn on_flushed(
         &mut self,
         cx: &mut Context,
-        snapshots: &Snapshots,
+        snapshots: &mut Snapshots,
         number: u64,
     ) -> Option<Vec<(GroupId, u64)>> {
         let (_, mut applied) = self.running.take_if(|(running, _)| *running == number)?;
@@ -168,9 +168,10 @@ impl FlushPolicy {
         let applied: Vec<(GroupId, u64)> = remaining.map(|(id, _, index)| (id, index)).collect();
         cx.counts.flushes += 1;
         for (group, index) in &applied {
+            snapshots.catch_up_logs.on_flushed(*group, *index);
             truncate(cx, snapshots, *group, *index);
         }
-        enforce_log_limit(cx, &applied);
+        enforce_log_limit(cx, snapshots, &applied);
         Some(applied)
     }
 }
@@ -197,15 +198,14 @@ pub fn truncate(cx: &mut Context, snapshots: &Snapshots, id: GroupId, durable: u
         return truncate_to(cx, id, durable);
     }
     let (log, base) = (group.log(), group.log().base().0);
-    // A replica that is receiving a snapshot catches up from the engine. A replica that lacks
-    // truncated entries needs a snapshot anyway.
-    let needs_none = |other| {
-        let progress = group.progress(other);
-        snapshots.catch_up_logs.has_receiver(id, other)
-            || progress.is_some_and(|p| p.next_idx <= base)
-    };
-    let needed = group.min_match_index(needs_none).unwrap_or_else(|| {
-        log.index_before_suffix(RETAINED_ENTRIES, limit / RETAINED_BYTES_DIVISOR)
+    let needed = snapshots.catch_up_logs.last_index(id).unwrap_or_else(|| {
+        let entries = if group.is_leader() {
+            0
+        } else {
+            RETAINED_ENTRIES
+        };
+        let suffix = log.index_before_suffix(entries, limit / RETAINED_BYTES_DIVISOR);
+        suffix.min(group.needed_index(|_| false))
     });
     let target = durable.min(needed);
     if target > base + RETAINED_ENTRIES as u64 || log.bytes() > limit / SMALL_LOG_DIVISOR {
@@ -213,32 +213,36 @@ pub fn truncate(cx: &mut Context, snapshots: &Snapshots, id: GroupId, durable: u
     }
 }
 
-/// Bounds the memory of all logs, even if other replicas still need the entries. Followers'
-/// logs are truncated first, because they are rarely needed. The largest logs follow, so that
-/// few replicas need a snapshot.
-fn enforce_log_limit(cx: &mut Context, durable: &[(GroupId, u64)]) {
+/// Bounds the memory of all logs, beginning with the largest. Entries that other replicas still
+/// need move to catch-up logs.
+fn enforce_log_limit(cx: &mut Context, snapshots: &mut Snapshots, durable: &[(GroupId, u64)]) {
     let limit_bytes = LOGS_MAX * cx.config.tuning.flush_log_bytes;
     let mut bytes = cx.replicas.log_bytes();
-    if bytes <= limit_bytes {
+    if bytes <= limit_bytes / 2 {
         return;
     }
     let logs = durable.iter().filter_map(|(id, index)| {
-        let group = &cx.replicas.get(id)?.group;
-        Some((group.is_leader(), Reverse(group.log().bytes()), *id, *index))
+        Some((
+            Reverse(cx.replicas.get(id)?.group.log().bytes()),
+            *id,
+            *index,
+        ))
     });
     let mut logs: Vec<_> = logs.collect();
     logs.sort_unstable();
-    for (_, Reverse(before), id, index) in logs {
-        if bytes <= limit_bytes {
+    for (Reverse(size), id, index) in logs {
+        if bytes <= limit_bytes / 2 {
             break;
         }
+        let index = snapshots
+            .catch_up_logs
+            .spill(cx, id, index, bytes > limit_bytes);
         truncate_to(cx, id, index);
-        let after = cx.replicas.get(&id).map_or(0, |r| r.group.log().bytes());
-        bytes -= before - after;
+        bytes -= size;
     }
 }
 
-fn truncate_to(cx: &mut Context, id: GroupId, index: u64) {
+pub(super) fn truncate_to(cx: &mut Context, id: GroupId, index: u64) {
     let Some(replica) = cx.replicas.get_mut(&id) else {
         return;
     };
@@ -328,6 +332,7 @@ mod tests {
         if leads {
             group.campaign(NOW);
         }
+        group.record_voters_index(last);
         assert_eq!(group.is_leader(), leads);
     }
 
@@ -348,7 +353,7 @@ mod tests {
         assert!(reactor.cx.replicas.log_bytes() > LIMIT && flushes(&mut reactor));
         reactor
             .flush
-            .on_flushed(&mut reactor.cx, &reactor.snapshots, 1);
+            .on_flushed(&mut reactor.cx, &mut reactor.snapshots, 1);
         assert!(
             reactor.cx.replicas.log_bytes() > LIMIT,
             "retained for the unreachable learner"
@@ -360,7 +365,7 @@ mod tests {
         assert!(flushes(&mut reactor));
         reactor
             .flush
-            .on_flushed(&mut reactor.cx, &reactor.snapshots, 2);
+            .on_flushed(&mut reactor.cx, &mut reactor.snapshots, 2);
         reactor.cx.log.unflushed_bytes = LIMIT;
         assert!(flushes(&mut reactor));
     }
@@ -442,10 +447,12 @@ mod tests {
             .applied_index += 1;
         let durable = second
             .flush
-            .on_flushed(&mut second.cx, &second.snapshots, 1);
+            .on_flushed(&mut second.cx, &mut second.snapshots, 1);
         assert_eq!(durable, Some(vec![(GroupId(1), 60)]));
         assert!(base(&second, 1) > 1);
-        first.flush.on_flushed(&mut first.cx, &first.snapshots, 1);
+        first
+            .flush
+            .on_flushed(&mut first.cx, &mut first.snapshots, 1);
         for reactor in [&mut first, &mut second] {
             assert!(!joins(reactor) && !flushes(reactor), "one flush is enough");
         }
@@ -460,7 +467,7 @@ mod tests {
         replica.group.replica = ReplicaId(9);
         reactor
             .flush
-            .on_flushed(&mut reactor.cx, &reactor.snapshots, 1);
+            .on_flushed(&mut reactor.cx, &mut reactor.snapshots, 1);
         assert_eq!(base(&reactor, 1), 1);
     }
 
@@ -474,21 +481,25 @@ mod tests {
     }
 
     #[test]
-    fn log_limit_truncates_followers_and_largest_logs() {
+    fn log_limit_moves_the_largest_logs_to_the_engine() {
         let mut reactor = start();
-        for group in 1..=9 {
-            add(&mut reactor, group, if group == 4 { 62 } else { 60 }, true);
+        for (group, last, leads) in [(1, 200, true), (2, 200, false), (3, 100, true)] {
+            add(&mut reactor, group, last, leads);
         }
-        add(&mut reactor, 10, 40, false);
-        let limit_bytes = 4 * LIMIT;
-        assert!(reactor.cx.replicas.log_bytes() > limit_bytes);
-        let durable: Vec<(GroupId, u64)> = (1..=10).map(|group| (GroupId(group), 40)).collect();
-        enforce_log_limit(&mut reactor.cx, &durable);
-        assert!(reactor.cx.replicas.log_bytes() <= limit_bytes);
-        let cut: Vec<u64> = (1..=10)
-            .filter(|group| base(&reactor, *group) > 1)
+        let follower = reactor.cx.replicas.get_mut(&GroupId(2)).unwrap();
+        follower.group.record_voters_index(7);
+        assert!(flushes(&mut reactor));
+        reactor
+            .flush
+            .on_flushed(&mut reactor.cx, &mut reactor.snapshots, 1);
+        for _ in 0..30 {
+            reactor.snapshots.tick(&mut reactor.cx);
+        }
+        let logs = reactor.cx.replicas.values().map(|it| it.group.log());
+        let bases: Vec<_> = logs
+            .map(|log| (log.retained_base(), log.base().0))
             .collect();
-        assert_eq!(cut, [4, 10], "the largest log and the follower's log");
+        assert_eq!(bases, [(1, 200), (7, 200), (1, 1)]);
     }
 
     /// Makes a leader write one more entry, and returns its index.
@@ -509,7 +520,12 @@ mod tests {
         let last = write(&mut reactor, 1);
         truncate(&mut reactor.cx, &reactor.snapshots, GroupId(1), last);
         assert_eq!(base(&reactor, 1), 1, "the learner may need the entries");
-        enforce_log_limit(&mut reactor.cx, &[(GroupId(1), last)]);
+        reactor.cx.admission.state.reject_writes = true;
+        enforce_log_limit(
+            &mut reactor.cx,
+            &mut reactor.snapshots,
+            &[(GroupId(1), last)],
+        );
         assert_eq!(base(&reactor, 1), last);
         let last = write(&mut reactor, 1);
         truncate(&mut reactor.cx, &reactor.snapshots, GroupId(1), last);

@@ -119,9 +119,8 @@ pub fn on_transfer_request(cx: &mut Context, snapshots: &Snapshots, transfer: &T
         && group.voters().contains(&to.0)
         && group.is_caught_up(to, now)
         && !is_splitting
-        // The catch-up log exists only on this leader, so a transfer would restart the
-        // snapshot.
-        && !snapshots.catch_up_logs.exists(id);
+        // A transfer would restart the snapshot.
+        && !snapshots.catch_up_logs.has_copy(id);
     if may {
         cx.counts.load_leader_transfers += 1;
         replica.leaders.transfer(&mut replica.group, to, reason);

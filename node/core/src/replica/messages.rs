@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::context::io::{Fatal, Output};
 use crate::context::outbox::RAFT_FRAME_BYTES;
 use crate::ids::{GroupId, NodeId};
+use crate::meta::records::{GroupRecord, Role};
 use crate::wire::RaftMessage;
 
 /// The maximum number of buffered vote requests for replicas that do not exist yet.
@@ -42,6 +43,24 @@ impl Lifecycle {
             return;
         }
         if (is_full || cx.log.is_backlogged()) && carries_entries(&message) {
+            return;
+        }
+        // A voter that has missed a split gets its rows once the parent has caught up. A rejection
+        // would make the leader drop its entries, and send a snapshot.
+        let own = replica.group.replica;
+        let awaits_parent = |record: &GroupRecord| {
+            let mut voters = record.members.iter().filter(|it| it.role() == Role::Voter);
+            voters.any(|it| it.replica == own.0)
+                && !cx
+                    .config
+                    .reservations
+                    .is_free(own, &record.start, &record.end)
+        };
+        if !replica.group.is_initialized()
+            && id != GroupId::META
+            && message.message.get_msg_type() == MessageType::MsgAppend
+            && cx.view.group(id).is_some_and(awaits_parent)
+        {
             return;
         }
         if replica.group.has_lost_entries(&message.message) {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::Reporter;
+use crate::admission::volume::Purpose;
 use crate::changefeed::checkpoints::ready_consumers;
 use crate::changefeed::index::backfill::backfill_reports;
 use crate::context::Context;
@@ -164,7 +165,11 @@ impl Reporter {
         groups: &[GroupReport],
         marks: &[DiskMark],
     ) {
-        let low_space = cx.admission.low_space_backoff.is_in_effect(cx.now.mono_us);
+        let (volume, now_us) = (&cx.config.admission.volume, cx.now.mono_us);
+        let low_space = cx.admission.low_space_backoff.is_in_effect(now_us)
+            || volume.has_refused(Purpose::Growth, now_us);
+        let full = low_space && cx.admission.full_disk_backoff.is_in_effect(now_us)
+            || volume.has_refused(Purpose::Repair, now_us);
         let is_avoided = cx.health.avoided.contains(&cx.config.node);
         let node = cx.view.node(cx.config.node);
         let is_news = cx.config.reactor == 0 && node.is_some_and(|node| node.damage.is_none());
@@ -187,7 +192,7 @@ impl Reporter {
                 is_unhealthy: cx.health.counts_as_down(),
                 broken_links: cx.health.broken_links.iter().map(|peer| peer.0).collect(),
                 low_space,
-                full: low_space && cx.admission.full_disk_backoff.is_in_effect(cx.now.mono_us),
+                full,
                 #[cfg(feature = "next")]
                 version: written(cx, crate::version::Feature::ReportedVersion),
                 ..Default::default()

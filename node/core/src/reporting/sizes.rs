@@ -3,8 +3,8 @@
 //!
 //! The partitions wait in a queue, by the time at which they are due. Sizes are the engine's
 //! estimates, so a partition is split somewhat late rather than twice. The change log that a stream
-//! retains for a day counts towards a node's data, but not towards a split, which would not shrink
-//! it.
+//! retains for a day counts towards a node's data. It causes a split once its open shard has half
+//! of the maximum size.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -200,7 +200,10 @@ impl Reporter {
         self.sizes.measuring.remove(&id);
         self.sizes.schedule(id, now + INTERVAL_US);
         let siblings = siblings(&cx.view, id);
-        let partition = cx.replicas.get_mut(&id).and_then(|r| r.partition_mut());
+        let partition = cx.replicas.get_mut(&id).and_then(|replica| {
+            replica.measured_bytes = replica.group.is_leader().then_some(bytes + log_bytes);
+            replica.partition_mut()
+        });
         let size = Size {
             bytes,
             log_bytes,
@@ -221,7 +224,9 @@ impl Reporter {
             .settings
             .as_ref()
             .is_some_and(|settings| settings.split_paused);
-        if bytes <= SplitSize::of(state).bytes(siblings) || paused {
+        let (partition, limits) = (cx.replicas.get(&id)?.partition()?, SplitSize::of(state));
+        let has_large_stream = partition.open_shard_bytes() > limits.bytes_max / 2;
+        if bytes <= limits.bytes(siblings) && !has_large_stream || paused {
             return None;
         }
         let leads = cx.replicas.get(&id).is_some_and(|r| r.group.is_leader());
@@ -230,16 +235,18 @@ impl Reporter {
         if record.split.is_some() || !record.target.is_empty() {
             return None;
         }
-        let is_early = bytes <= SplitSize::of(state).bytes_max;
-        if is_early && !ReplicaCounts::of(state).allows_early_split(state, record) {
-            return None;
-        }
-        let middle = cuts.len() / 2;
-        let mut nearest: Vec<usize> = (0..cuts.len()).collect();
-        nearest.sort_by_key(|cut| cut.abs_diff(middle));
-        let at = nearest
-            .into_iter()
-            .find_map(|cut| cx.view.state.split_point(record, &cuts[cut]))?;
+        let has_large_data = bytes > limits.bytes_max
+            || bytes > limits.bytes(siblings)
+                && ReplicaCounts::of(state).allows_early_split(state, record);
+        let split_point = |row: &Bytes| state.split_point(record, row);
+        let mut nearest: Vec<usize> = (0..cuts.len()).filter(|_| has_large_data).collect();
+        nearest.sort_by_key(|cut| cut.abs_diff(cuts.len() / 2));
+        let at = nearest.into_iter().find_map(|cut| split_point(&cuts[cut]));
+        let at = at.or_else(|| {
+            partition
+                .middle_of_writes(split_point)
+                .filter(|_| has_large_stream)
+        })?;
         let split = BeginSplit {
             group: id.0,
             at,

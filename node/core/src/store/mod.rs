@@ -85,6 +85,11 @@ pub struct KeyRange {
     pub end: Bytes,
 }
 
+/// Returns the smallest key that is greater than `key`.
+pub fn key_after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
 /// One operation in a [`Batch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
@@ -159,6 +164,18 @@ pub trait Reader {
     /// Visits the pairs in `range` in ascending key order, or descending if `reverse` is set, until
     /// the visitor returns false.
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()>;
+
+    /// Like [`scan`](Reader::scan), for the page of a client. It may omit tombstones, and may end
+    /// early after it has skipped much. It then returns the last key that it has covered, which
+    /// need not be that of a row.
+    fn scan_page(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut Visitor<'_>,
+    ) -> Result<Option<Bytes>> {
+        self.scan(range, reverse, visit).map(|()| None)
+    }
 }
 
 /// A point-in-time view of the store. Later writes are not visible.

@@ -100,6 +100,9 @@ pub struct ScanRows {
     /// For [`ScanOutput::Unknown`], the hashes of the rows that the sender has.
     #[prost(fixed64, repeated, tag = "7")]
     pub known: Vec<u64>,
+    /// See [`Rows::is_page`](crate::api::Rows::is_page).
+    #[prost(bool, tag = "8")]
+    pub is_page: bool,
 }
 
 /// What the response to a scan contains.
@@ -201,4 +204,7 @@ pub struct ReplicaResponse {
     /// The size of the replica's items, or of the largest one that a write has replaced, in bytes.
     #[prost(uint64, tag = "9")]
     pub bytes: u64,
+    /// For a sweep: no item of the page expires before this time, in seconds since the Unix epoch.
+    #[prost(uint64, optional, tag = "20")]
+    pub next_expiry_s: Option<u64>,
 }

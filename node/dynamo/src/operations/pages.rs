@@ -4,6 +4,7 @@
 //! The cluster's pages can end earlier, at a partition boundary, so several may be combined.
 
 use std::ops::Bound;
+use std::time::Instant;
 
 use bytes::Bytes;
 use kv_api::proxy::CachedPage;
@@ -113,6 +114,9 @@ pub async fn read_page(
     let limit = u64::from(page_request.limit);
     let (keyspace, number) = target.place();
     let mut reached = None;
+    // A short page is better than a timeout.
+    let half_time =
+        context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
     // An empty end key means that the range is unbounded.
     while end.is_empty() || start < end {
         let page = Page {
@@ -149,7 +153,10 @@ pub async fn read_page(
         whole.fetched += page.fetched;
         whole.tombstones += page.tombstones;
         let Some(last) = page.last else { break };
-        if limit > 0 && whole.scanned >= limit || whole.charged_bytes() >= page_request.max_bytes {
+        if limit > 0 && whole.scanned >= limit
+            || whole.charged_bytes() >= page_request.max_bytes
+            || Instant::now() >= half_time
+        {
             whole.last = Some(last);
             break;
         }

@@ -46,7 +46,7 @@ pub use self::metered::Metered;
 pub(crate) use self::tables::{create as create_table_of, table_of};
 use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
-use crate::runtime::reads::{InlineReader, short_query};
+use crate::runtime::reads::{POOL_TIMEOUT, short_query};
 use crate::runtime::{OnFatal, ReadErrors};
 use kv_api::backups::Backups;
 use kv_api::global_tables::GlobalTables;
@@ -272,76 +272,110 @@ impl Router {
         Ok(Arc::new(tables::table_of(table)))
     }
 
-    /// Serves a read from the local engine if the read delegate allows it both before and after the
-    /// read.
-    fn read_local<T>(
-        &self,
-        route: &Route,
-        strong: bool,
-        read: impl FnOnce(&dyn Store) -> Option<T>,
-    ) -> Option<T> {
+    fn has_healthy_engine(&self) -> bool {
         let health = self.mailboxes.health.assessment();
-        if health.symptom == Some(Symptom::SlowReads) || health.damage.is_some() {
+        health.symptom != Some(Symptom::SlowReads) && health.damage.is_none()
+    }
+
+    /// Begins a read of the local engine, if the read delegate allows it. Call the result after the
+    /// read. It returns whether the delegate still allows it.
+    fn begin_local<'r>(
+        &self,
+        route: &'r Route,
+        consistency: Consistency,
+    ) -> Option<impl Fn() -> bool + use<'r>> {
+        if !self.has_healthy_engine() {
             return None;
         }
-        drop(health);
-        let clock = self.mailboxes.clock;
-        let guard = if strong {
-            route
-                .read_delegate
-                .begin_strong_read(route.group.range_version, clock.now())
+        let (clock, delegate) = (self.mailboxes.clock, &route.read_delegate);
+        let is_strong = consistency == Consistency::Strong;
+        let guard = if is_strong {
+            delegate.begin_strong_read(route.group.range_version, clock.now())
         } else {
-            route
-                .read_delegate
-                .begin_eventual_read(route.group.range_version, clock.now())
+            delegate.begin_eventual_read(route.group.range_version, clock.now())
         }?;
-        let result = read(&*self.store)?;
-        let is_still_valid = if strong {
-            route.read_delegate.validate_strong_read(guard, clock.now())
-        } else {
-            route.read_delegate.validate_eventual_read(guard)
+        Some(move || {
+            if is_strong {
+                delegate.validate_strong_read(guard, clock.now())
+            } else {
+                delegate.validate_eventual_read(guard)
+            }
+        })
+    }
+
+    /// Reads an item from the local engine. Returns `None` if a reactor must handle the request.
+    async fn get_local(&self, route: &Route, get: &Get) -> Result<Option<GetResponse>, Error> {
+        let Some(is_valid) = self.begin_local(route, get.consistency()) else {
+            return Ok(None);
         };
-        is_still_valid.then_some(result)
+        let inline = read::get(&self.mailboxes.read_pool.inline(&*self.store), get);
+        let got = match inline {
+            // Boxed, because the future of every get would otherwise be larger.
+            Err(store::Error::NotCached) => match Box::pin(self.get_from_disk(get.clone())).await {
+                Some(got) => got,
+                None if self.has_healthy_engine() => {
+                    return Err(self.throttled(Throttle::ReadQueue));
+                }
+                None => return Ok(None),
+            },
+            got => got,
+        };
+        let got = got.map_err(|error| self.read_errors.handle(error)).ok();
+        Ok(got.filter(|_| is_valid()).inspect(|got| {
+            let bytes = got.item.as_ref().map_or(0, |item| item.len());
+            route.read_delegate.meter.record_read(&get.row, bytes);
+        }))
     }
 
-    /// Reads an item from the local engine. If that is not safe, returns the group to ask instead.
-    fn get_local(&self, get: &Get) -> Result<GetResponse, GroupId> {
-        let view = self.mailboxes.view.load();
-        let route = view.route(&get.row).ok_or(GroupId::META)?;
-        let strong = get.consistency() == Consistency::Strong;
-        let local = self.read_local(route, strong, |store| {
-            let got = match read::get(&InlineReader::new(store), get) {
-                // This worker also handles peer frames, so it must not block.
-                Err(store::Error::NotCached) => block_in_place(|| read::get(store, get)),
-                got => got,
-            };
-            got.map_or_else(|error| self.fail_read(error), Some)
-        });
-        let got = local.ok_or(route.group.home())?;
-        let bytes = got.item.as_ref().map_or(0, |item| item.len());
-        route.read_delegate.meter.record_read(&get.row, bytes);
-        Ok(got)
-    }
-
-    fn fail_read<T>(&self, error: kv_core::store::Error) -> Option<T> {
-        self.read_errors.handle(error);
-        None
+    /// Reads an item in the pool. Returns `None` if that takes too long.
+    async fn get_from_disk(&self, get: Get) -> Option<store::Result<GetResponse>> {
+        let (mailboxes, store) = (self.mailboxes.clone(), self.store.clone());
+        let read = move || read::get(&mailboxes.read_pool.blocking(&*store), &get);
+        let got = tokio::time::timeout(POOL_TIMEOUT, self.mailboxes.read_pool.run(read));
+        got.await.ok()?
     }
 
     /// Reads a page from the local engine. Returns `None` if a reactor must handle the request.
-    fn page_from(&self, store: &dyn Store, page: &Page) -> Option<PageResponse> {
-        let paged = match short_query(store.cached(), page) {
-            Err(read::Error::Store(store::Error::NotCached)) => {
-                block_in_place(|| read::page(&self.mailboxes.page_memory.reader(store, page), page))
-            }
-            paged => paged,
+    async fn page_local(
+        &self,
+        route: &Route,
+        page: &Page,
+        deadline: Instant,
+    ) -> Result<Option<PageResponse>, Error> {
+        let Some(is_valid) = self.begin_local(route, page.consistency()) else {
+            return Ok(None);
         };
-        match paged {
-            Ok(paged) => Some(paged),
-            Err(read::Error::Store(error)) => self.fail_read(error),
-            // The reactor produces the error message.
-            Err(read::Error::Request(_)) => None,
+        let bytes = |paged: &PageResponse| paged.items.iter().map(|item| item.len()).sum();
+        // A cached query does not wait for the memory of the pages that wait for the disk.
+        let short = match short_query(self.store.cached(), page) {
+            Err(read::Error::Store(store::Error::NotCached)) => None,
+            paged => {
+                let (admission, size) =
+                    (&self.mailboxes.admission, paged.as_ref().map_or(0, bytes));
+                Some(paged).zip(admission.try_charge(MemoryKind::Responses, size))
+            }
+        };
+        let (paged, _charge, _permit);
+        if let Some(short) = short {
+            (paged, _charge) = short;
+        } else {
+            let memory = &self.mailboxes.page_memory;
+            let permit = memory.reserve(page, deadline).await;
+            _permit = permit.ok_or_else(|| self.throttled(Throttle::ReadMemory))?;
+            paged = block_in_place(|| read::page(&memory.reader(&*self.store, page), page));
         }
+        match paged {
+            Ok(paged) if is_valid() => {
+                let meter = &route.read_delegate.meter;
+                meter.record_read(&page.start, paged.bytes as usize);
+                self.wait_to_render(bytes(&paged)).await;
+                return Ok(Some(paged));
+            }
+            Err(read::Error::Store(error)) => self.read_errors.handle(error),
+            // The reactor produces the error message.
+            Ok(_) | Err(read::Error::Request(_)) => {}
+        }
+        Ok(None)
     }
 
     /// Reads one page from one partition.
@@ -358,20 +392,10 @@ impl Router {
             return Box::pin(self.read_merged_page(caller, page, group, deadline)).await;
         }
         // A local read blocks the request's task, so the pages of a search would take turns.
-        if let Some(route) = route.filter(|_| page.nearest.is_none()) {
-            let strong = page.consistency() == Consistency::Strong;
-            let memory = self.mailboxes.page_memory.reserve(&page, deadline).await;
-            let _memory = memory.ok_or_else(|| self.throttled(Throttle::ReadMemory))?;
-            let local = self.read_local(route, strong, |store| self.page_from(store, &page));
-            if let Some(paged) = local {
-                route
-                    .read_delegate
-                    .meter
-                    .record_read(&page.start, paged.bytes as usize);
-                self.wait_to_render(paged.items.iter().map(|item| item.len()).sum())
-                    .await;
-                return Ok(paged);
-            }
+        if let Some(route) = route.filter(|_| page.nearest.is_none())
+            && let Some(paged) = self.page_local(route, &page, deadline).await?
+        {
+            return Ok(paged);
         }
         let group = route.map_or(GroupId::META, |r| r.group.group());
         match self
@@ -433,9 +457,12 @@ impl Database for Router {
     ) -> Result<GetResponse, Error> {
         let mut has_waited = false;
         let group = loop {
-            let got = match self.get_local(&get) {
-                Ok(got) => got,
-                Err(group) => break group,
+            let view = self.mailboxes.view.load();
+            let Some(route) = view.route(&get.row) else {
+                break GroupId::META;
+            };
+            let Some(got) = self.get_local(route, &get).await? else {
+                break route.group.home();
             };
             let bytes = got.item.as_ref().map_or(0, |item| item.len());
             if bytes <= LARGE_BYTES || has_waited {
@@ -551,8 +578,15 @@ impl Database for Router {
                 whole.last = paged.last;
                 return Ok(whole);
             }
-            // If the partition has split in the meantime, it ends before the requested range does.
-            let reached = paged.split_boundary;
+            let reached = paged.resume_at;
+            if reached.is_some() {
+                if Instant::now() >= deadline {
+                    let message = "the range has too many deleted items to be read in time";
+                    return Err(Error::Unavailable(format!("{message}: retry to continue")));
+                }
+                // A local read does not suspend. This lets the server notice that the client has left.
+                tokio::task::yield_now().await;
+            }
             if page.reverse {
                 end = reached.unwrap_or(from);
             } else {

@@ -28,7 +28,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::clock::Clock;
-use super::reads::{self, PageMemory};
+use super::reads::{self, PageMemory, ReadPool};
 use crate::region_transport;
 use crate::telemetry::{DropLog, EventLog};
 
@@ -110,6 +110,7 @@ pub struct Mailboxes {
     pub revision: watch::Sender<u64>,
     pub clock: Clock,
     pub page_memory: PageMemory,
+    pub read_pool: ReadPool,
     pub admission: Arc<Controller>,
     pub health: Arc<Monitor>,
     /// Whether [`Self::why_not_serving`] had a reason in the last tick.

@@ -11,6 +11,7 @@
 //! - `reactor_task`: the task that drives one reactor.
 //! - [`mailbox`]: the channels into the reactors.
 //! - `log_thread` and `engine_thread`: the threads for log appends, flushes and installations.
+//! - `snapshots`: reads outgoing snapshots, and stages incoming ones on a thread.
 //! - `log_scrub`: verifies and repairs the log.
 //! - `health_thread`: the thread that compares the node with its peers.
 //! - `backlog_thread`: the thread that measures how far the engine is behind.
@@ -40,6 +41,7 @@ pub mod mailbox;
 mod reactor_task;
 mod read_errors;
 pub mod reads;
+mod snapshots;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -261,6 +263,7 @@ impl Prepared {
             revision,
             clock: Clock,
             page_memory: reads::PageMemory::new(Memory::detect().usable()),
+            read_pool: reads::ReadPool::new(Memory::detect().usable()),
             admission: Arc::new(Controller::new(Memory::detect().usable())),
             health: Arc::new(Monitor::new(
                 config.node,
@@ -328,6 +331,7 @@ impl Prepared {
         let now = mailboxes.clock.now();
         let (mut tasks, mut threads) = (Vec::new(), Vec::new());
         let (engine_sender, engine_receiver) = bounded(ENGINE_JOBS);
+        let (staging, staging_jobs) = bounded(snapshots::JOBS_MAX);
         let seen = mailboxes.view();
         let log_scrubber = LogScrubber::new(log.clone(), store.clone(), mailboxes.health.clone());
         let log_scrubber = Arc::new(log_scrubber);
@@ -355,6 +359,7 @@ impl Prepared {
                 log: log_sender.clone(),
                 log_scrubber: log_scrubber.clone(),
                 engine: engine_sender.clone(),
+                staging: staging.clone(),
                 network: network.clone(),
                 fatal: fatal.clone(),
                 version: version.clone(),
@@ -378,6 +383,16 @@ impl Prepared {
         let (thread_mailboxes, engine, stop) = (mailboxes.clone(), store.clone(), fatal.clone());
         threads.push(spawn("health".into(), move || {
             health_thread::run(&*engine, &*network, &stopped, &thread_mailboxes, &stop)
+        })?);
+        let stager = snapshots::Stager {
+            store: store.clone(),
+            engine: engine_sender,
+            mailboxes: mailboxes.clone(),
+            space_waiter: space_waiter.clone(),
+            fatal: fatal.clone(),
+        };
+        threads.push(spawn("snapshots".into(), move || {
+            stager.run(&staging_jobs)
         })?);
         let (purge, purges) = bounded(1);
         let (thread_mailboxes, purge_log, stop) = (mailboxes.clone(), log.clone(), fatal.clone());

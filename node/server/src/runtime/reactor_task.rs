@@ -5,7 +5,7 @@
 //! another thread.
 //!
 //! Invariant: the task uses `block_in_place` whenever it waits for the disk, or for a thread that
-//! does. Reads have a time budget instead (see `reads.rs`).
+//! does. Slow reads run on other threads instead (see `reads.rs`).
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::pin::{Pin, pin};
@@ -14,26 +14,29 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use flume::{Receiver, Sender, TrySendError};
-use kv_core::admission::Charge;
-use kv_core::api::{Operation, RowSource};
+use futures::future::join_all;
+use kv_core::admission::{Charge, Throttle};
+use kv_core::api::{Entries, Operation, RowSource};
 use kv_core::ids::GroupId;
 use kv_core::meta::View;
 use kv_core::meta::wire::Outcome;
 use kv_core::partition::ReadResult;
 use kv_core::reactor::io::{TransactRead, TransactWrite};
 use kv_core::reactor::{Fatal, Input, MetaError, Output, Reactor, Request};
-use kv_core::read::ChecksumRequest;
+use kv_core::read::{ChecksumRequest, execute};
 use kv_core::regions::REQUEST_TIMEOUT_US;
-use kv_core::store::{self, ColumnFamily, KeyRange, Reader, Snapshot, Store};
+use kv_core::store::{self, KeyRange, Store};
 use kv_core::time::TICK_US;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::task::{block_in_place, yield_now};
+use tokio::task::{block_in_place, spawn_blocking, yield_now};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::disk_full::SpaceWaiter;
 use super::log_scrub::LogScrubber;
 use super::mailbox::{ChargedResponse, Event, Mailboxes, TransactResponse};
-use super::reads::{self, InlineReader};
+use super::reads;
+use super::snapshots::{self, OpenSnapshot};
 use super::{
     FatalError, Network, OnFatal, OnVersion, ReadErrors, deliver, engine_thread, log_thread,
 };
@@ -48,6 +51,10 @@ const STEPS_PER_YIELD: usize = 3;
 /// After reads have returned this many bytes, further reads wait for the next step. A step
 /// evaluates what was read, so this limits both its memory and its duration.
 const READ_BYTES_PER_STEP: usize = 1 << 20;
+/// Each row counts as at least this many bytes, because even a fast disk takes time for it.
+const ROW_BYTES_MIN: usize = 2 << 10;
+/// The uncached rows of an index update are read by at most this many threads.
+const THREADS_PER_UPDATE: usize = 8;
 /// How long a forwarded page waits for memory. By then, its gateway has sent another attempt.
 const PAGE_MEMORY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum interval over which CPU usage is measured.
@@ -67,14 +74,6 @@ pub enum Responder {
     Region(oneshot::Sender<Bytes>),
 }
 
-/// An engine snapshot that is being sent, with a cursor into its ranges.
-pub struct OpenSnapshot {
-    snapshot: Box<dyn Snapshot>,
-    ranges: Vec<KeyRange>,
-    range: usize,
-    from: Bytes,
-}
-
 pub struct ReactorTask {
     pub reactor: Reactor,
     pub number: u32,
@@ -90,12 +89,13 @@ pub struct ReactorTask {
     pub log: Sender<log_thread::Job>,
     pub log_scrubber: Arc<LogScrubber>,
     pub engine: Sender<engine_thread::Job>,
+    pub staging: Sender<snapshots::Job>,
     pub network: Arc<dyn Network>,
     pub fatal: OnFatal,
     pub version: OnVersion,
     pub space_waiter: SpaceWaiter,
     pub responders: HashMap<u64, Responder>,
-    pub snapshots: HashMap<u64, OpenSnapshot>,
+    pub snapshots: HashMap<u64, Arc<Mutex<OpenSnapshot>>>,
     pub next_token: u64,
     /// Reads that the core has asked for and that have not begun.
     pub reads: VecDeque<Read>,
@@ -308,7 +308,7 @@ impl ReactorTask {
                     if may_block(&output) && !frames.is_empty() {
                         self.network.send_all(std::mem::take(&mut frames));
                     }
-                    self.execute(output, inputs);
+                    self.execute(output);
                 }
             }
         }
@@ -328,7 +328,7 @@ impl ReactorTask {
         }
     }
 
-    fn execute(&mut self, output: Output, inputs: &mut Vec<Input>) {
+    fn execute(&mut self, output: Output) {
         match output {
             // The frame is for another reactor on this node.
             Output::Send { to, frame, .. } => deliver(&self.mailboxes, to, frame),
@@ -353,7 +353,11 @@ impl ReactorTask {
                 match self.store.write_at_once(&batch) {
                     Ok(true) => {}
                     Ok(false) | Err(store::Error::Full(_)) => {
-                        self.write_blocking("an apply", || self.store.write(&batch));
+                        let write = || self.store.write(&batch);
+                        let written = block_in_place(|| {
+                            self.space_waiter.retry_until_space("an apply", write)
+                        });
+                        written.unwrap_or_else(|error| (self.fatal)(error.into()));
                     }
                     Err(error) => (self.fatal)(error.into()),
                 }
@@ -407,8 +411,8 @@ impl ReactorTask {
                 batch,
             } => {
                 submit(
-                    &self.engine,
-                    engine_thread::Job::Install(engine_thread::Install {
+                    &self.staging,
+                    snapshots::Job::Install(engine_thread::Install {
                         reactor: self.number,
                         group,
                         stage,
@@ -418,31 +422,25 @@ impl ReactorTask {
                 );
             }
             Output::Stage { stage, pairs } => {
-                self.write_blocking("a snapshot chunk", || self.store.stage(stage, &pairs));
+                submit(&self.staging, snapshots::Job::Stage(stage, pairs))
             }
-            Output::Unstage(stage) => self
-                .write_blocking("the removal of a staged snapshot", || {
-                    self.store.unstage(stage)
-                }),
+            Output::Unstage(stage) => submit(&self.staging, snapshots::Job::Unstage(stage)),
+            Output::AwaitStaging(ack) => {
+                let input = Box::new(Input::Staged(ack));
+                submit(&self.staging, snapshots::Job::Notify(self.number, input));
+            }
             Output::OpenSnapshot { transfer, ranges } => match self.store.snapshot() {
                 Ok(snapshot) => {
-                    let from = ranges.first().map(|r| r.start.clone()).unwrap_or_default();
-                    self.snapshots.insert(
-                        transfer,
-                        OpenSnapshot {
-                            snapshot,
-                            ranges,
-                            range: 0,
-                            from,
-                        },
-                    );
+                    let ranges = ranges.into();
+                    let open = Mutex::new(OpenSnapshot { snapshot, ranges });
+                    self.snapshots.insert(transfer, Arc::new(open));
                 }
                 Err(error) => (self.fatal)(error.into()),
             },
             Output::ReadSnapshot {
                 transfer,
                 max_bytes,
-            } => block_in_place(|| self.read_snapshot(transfer, max_bytes, inputs)),
+            } => self.read_snapshot(transfer, max_bytes),
             Output::CloseSnapshot(transfer) => drop(self.snapshots.remove(&transfer)),
             // This blocks on the disk, because later outputs may use the new version. It happens
             // once per version.
@@ -494,12 +492,6 @@ impl ReactorTask {
         });
     }
 
-    fn write_blocking(&self, what: &str, attempt: impl FnMut() -> store::Result<()>) {
-        if let Err(error) = block_in_place(|| self.space_waiter.retry_until_space(what, attempt)) {
-            (self.fatal)(error.into());
-        }
-    }
-
     /// Executes a fast read inline, and any other read on a blocking thread. Returns the bytes that
     /// were read inline.
     pub(super) fn read(
@@ -515,53 +507,30 @@ impl ReactorTask {
         let found = if is_long {
             Err(store::Error::NotCached)
         } else {
-            kv_core::read::execute(&InlineReader::new(&*self.store), &operation, raw)
+            execute(
+                &self.mailboxes.read_pool.inline(&*self.store),
+                &operation,
+                raw,
+            )
         };
         if !matches!(found, Err(store::Error::NotCached)) {
             let result = found.unwrap_or_else(|error| self.on_read_error(group)(error));
-            let bytes = reads::bytes_of(&result);
+            let rows = match &result {
+                ReadResult::Records(records) => records.len(),
+                _ => 1,
+            };
+            let bytes = reads::bytes_of(&result).max(rows * ROW_BYTES_MIN);
             inputs.push(Input::Read { id, group, result });
             return bytes;
         }
         let (store, mailboxes, reactor) = (self.store.clone(), self.mailboxes.clone(), self.number);
-        // The changefeed worker reads a whole partition once. Reading through a snapshot keeps that
-        // from evicting the cached data of requests.
-        let is_full_scan =
-            matches!(&operation, Operation::Rows(rows) if rows.source() == RowSource::Data);
-        let page = match &operation {
-            Operation::Page(page) => Some(page.clone()),
-            _ => None,
-        };
         let on_error = self.on_read_error(group);
-        let run = move || {
-            let execute_read =
-                |reader: &dyn Reader| kv_core::read::execute(reader, &operation, raw);
-            let found = match &operation {
-                Operation::Page(page) => execute_read(&mailboxes.page_memory.reader(&*store, page)),
-                _ if is_full_scan => store
-                    .snapshot()
-                    .and_then(|snapshot| execute_read(&*snapshot)),
-                _ => execute_read(&*store),
+        tokio::spawn(async move {
+            let found = match operation {
+                Operation::Entries(entries) => read_entries(&mailboxes, &store, entries).await,
+                operation => read_blocking(&mailboxes, &store, operation, raw).await,
             };
             mailboxes.notify_read(reactor, id, group, found.unwrap_or_else(on_error));
-        };
-        let Some(page) = page else {
-            run_blocking(run);
-            return 0;
-        };
-        let mailboxes = self.mailboxes.clone();
-        tokio::spawn(async move {
-            let deadline = std::time::Instant::now() + PAGE_MEMORY_TIMEOUT;
-            match mailboxes.page_memory.reserve(&page, deadline).await {
-                Some(permit) => run_blocking(move || {
-                    run();
-                    drop(permit);
-                }),
-                None => {
-                    let result = ReadResult::Failed("too many pages are being read".into());
-                    mailboxes.notify(reactor, Input::Read { id, group, result });
-                }
-            }
         });
         0
     }
@@ -594,7 +563,7 @@ impl ReactorTask {
         let snapshot = self.store.snapshot();
         let pass = self.seen.state.running_scrub().map_or(0, |it| it.pass);
         let log = self.log_scrubber.clone();
-        run_blocking(move || {
+        spawn_blocking(move || {
             let checksum = snapshot.and_then(|snapshot| request.run(&*snapshot));
             let checksum = checksum.map_err(|error| errors.handle(error)).ok();
             let is_log_intact = log.is_intact(pass);
@@ -637,57 +606,22 @@ impl ReactorTask {
                 Err(error) => errors.handle(error),
             }
         };
-        run_blocking(run);
+        spawn_blocking(run);
     }
 
-    fn read_snapshot(&mut self, transfer: u64, max_bytes: usize, inputs: &mut Vec<Input>) {
-        let Some(open) = self.snapshots.get_mut(&transfer) else {
+    fn read_snapshot(&self, transfer: u64, max_bytes: usize) {
+        let Some(open) = self.snapshots.get(&transfer).cloned() else {
             return;
         };
-        let mut pairs: Vec<(ColumnFamily, Bytes, Bytes)> = Vec::new();
-        let mut bytes = 0;
-        while let Some(range) = open.ranges.get(open.range).cloned() {
-            let part = KeyRange {
-                start: open.from.clone(),
-                ..range.clone()
-            };
-            let mut full = false;
-            let scanned = open.snapshot.scan(&part, false, &mut |key, value| {
-                bytes += key.len() + value.len();
-                pairs.push((
-                    range.column_family,
-                    Bytes::copy_from_slice(key),
-                    Bytes::copy_from_slice(value),
-                ));
-                full = bytes >= max_bytes;
-                !full
+        let (errors, mailboxes, reactor) =
+            (self.read_errors(), self.mailboxes.clone(), self.number);
+        spawn_blocking(move || {
+            let piece = open.lock().read(transfer, max_bytes);
+            let input = piece.unwrap_or_else(|error| {
+                errors.handle(error);
+                Input::CorruptSnapshot(transfer)
             });
-            if let Err(error) = scanned {
-                self.read_errors().handle(error);
-                return inputs.push(Input::CorruptSnapshot(transfer));
-            }
-            if full {
-                // Resume immediately after the last key.
-                let mut next = pairs
-                    .last()
-                    .map(|(_, key, _)| key.to_vec())
-                    .unwrap_or_default();
-                next.push(0);
-                open.from = next.into();
-                break;
-            }
-            open.range += 1;
-            open.from = open
-                .ranges
-                .get(open.range)
-                .map(|r| r.start.clone())
-                .unwrap_or_default();
-        }
-        let done = open.range >= open.ranges.len();
-        inputs.push(Input::SnapshotPiece {
-            transfer,
-            pairs,
-            done,
+            mailboxes.notify(reactor, input);
         });
     }
 
@@ -703,7 +637,7 @@ impl ReactorTask {
     }
 }
 
-/// Submits a job to the log thread or the engine thread, and blocks if its queue is full. These
+/// Submits a job to one of the node's threads, and blocks if its queue is full. These
 /// threads outlive the reactors unless they fail, which terminates the process.
 fn submit<Job>(thread: &Sender<Job>, job: Job) {
     if let Err(TrySendError::Full(job)) = thread.try_send(job) {
@@ -716,18 +650,67 @@ fn submit<Job>(thread: &Sender<Job>, job: Job) {
 fn may_block(output: &Output) -> bool {
     matches!(
         output,
-        Output::Append { .. }
-            | Output::RecordVersion(_)
-            | Output::Stage { .. }
-            | Output::Unstage(_)
-            | Output::ReadSnapshot { .. }
+        Output::Append { .. } | Output::RecordVersion(_) | Output::Stage { .. }
     )
 }
 
-/// Runs `run` on tokio's blocking pool, or inline if there is no tokio runtime.
-fn run_blocking(run: impl FnOnce() + Send + 'static) {
-    match tokio::runtime::Handle::try_current() {
-        Ok(runtime) => drop(runtime.spawn_blocking(run)),
-        Err(_) => run(),
+/// Executes a read on a thread that may wait for the disk.
+async fn read_blocking(
+    mailboxes: &Arc<Mailboxes>,
+    store: &Arc<dyn Store>,
+    operation: Operation,
+    raw: bool,
+) -> store::Result<ReadResult> {
+    let page_memory = match &operation {
+        Operation::Page(page) => {
+            let deadline = std::time::Instant::now() + PAGE_MEMORY_TIMEOUT;
+            Some(mailboxes.page_memory.reserve(page, deadline).await)
+        }
+        _ => None,
+    };
+    let is_scan = matches!(operation, Operation::Rows(_));
+    let (node, store) = (mailboxes.clone(), store.clone());
+    let read = move || match &operation {
+        Operation::Page(page) => execute(&node.page_memory.reader(&*store, page), &operation, raw),
+        // Background work reads a whole partition once. Reading through a snapshot keeps that from
+        // evicting the cached data of requests.
+        Operation::Rows(rows) if rows.source() == RowSource::Data && !rows.is_page => {
+            execute(&*store.snapshot()?, &operation, raw)
+        }
+        _ => execute(&node.read_pool.blocking(&*store), &operation, raw),
+    };
+    let found = match page_memory {
+        Some(Some(_memory)) => spawn_blocking(read).await.ok(),
+        Some(None) => None,
+        None if is_scan => mailboxes.read_pool.run_scan(read).await,
+        None => mailboxes.read_pool.run(read).await,
+    };
+    found.unwrap_or_else(|| Ok(ReadResult::Failed(Throttle::ReadQueue.message().into())))
+}
+
+/// Reads the rows of an index update on several threads.
+async fn read_entries(
+    mailboxes: &Arc<Mailboxes>,
+    store: &Arc<dyn Store>,
+    Entries { table, entries }: Entries,
+) -> store::Result<ReadResult> {
+    let parts = entries
+        .chunks(entries.len() / THREADS_PER_UPDATE + 1)
+        .map(|part| {
+            let entries = part.to_vec();
+            read_blocking(
+                mailboxes,
+                store,
+                Operation::Entries(Entries { table, entries }),
+                false,
+            )
+        });
+    let mut records = Vec::with_capacity(entries.len());
+    for part in join_all(parts).await {
+        match part? {
+            ReadResult::Records(part) => records.extend(part),
+            failed => return Ok(failed),
+        }
     }
+    Ok(ReadResult::Records(records))
 }

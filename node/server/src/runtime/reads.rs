@@ -2,10 +2,9 @@
 //! workers, which handle frames and requests.
 //!
 //! - Data in memory is read inline.
-//! - Other data is also read inline while the thread has spent little time on reads. A read from
-//!   the page cache takes no longer than waking another thread.
-//! - Once the thread has used its time budget, the read fails with `NotCached`. The caller repeats
-//!   it on a blocking thread, concurrently with other reads.
+//! - Other rows are read inline only while such reads have been fast. A read from the page cache
+//!   takes no longer than waking another thread.
+//! - Otherwise the read fails with `NotCached`. The caller repeats it in the [`ReadPool`].
 //! - A page is read inline only if it is a short query of cached items ([`short_query`]).
 
 use std::cell::Cell;
@@ -21,56 +20,141 @@ use kv_core::store::{ColumnFamily, Error, KeyRange, Reader, Result, Store, Visit
 use kv_model::encoding::key::have_same_token;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout_at;
+use tokio::task::spawn_blocking;
+use tokio::time::{timeout, timeout_at};
 
-/// In each window, a thread spends at most the budget plus one read on inline reads. That is far
-/// below the election timeout.
-const BUDGET_WINDOW: Duration = Duration::from_millis(100);
-const READ_BUDGET: Duration = Duration::from_millis(50);
+/// A point read that takes longer than this has waited for the disk.
+const SLOW_READ: Duration = Duration::from_micros(200);
+/// A slow read adds this to the slowness, and a fast one that misses the caches subtracts 1.
+/// Waiting for one read in this many costs about as much as passing all of them to the pool.
+const SLOW_READ_WEIGHT: usize = 32;
+/// Above this slowness, misses go to the pool. A thread that is preempted twice stays below it.
+const INLINE_SLOWNESS_MAX: usize = 2 * SLOW_READ_WEIGHT;
+const SLOWNESS_MAX: usize = 8 * SLOW_READ_WEIGHT;
+/// The pool has a thread for each such part of the memory, because a read may hold large rows.
+const MEMORY_PER_THREAD: u64 = 8 << 20;
+/// A read is given up after this time in the pool. A stalled disk has been noticed by then.
+pub const POOL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A short query reads at most this many bytes, which takes about a millisecond at worst.
 const SHORT_QUERY_BYTES_MAX: usize = 256 << 10;
 /// Visiting a row takes about as long as copying this many bytes.
 const ROW_COST_BYTES: usize = 512;
 
-thread_local! {
-    /// The start of this thread's current window, and the time that it has spent reading since.
-    static READ_TIME: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+/// The threads that wait for the disk, and the measurement that decides which reads need them.
+#[derive(Debug)]
+pub struct ReadPool {
+    threads: Arc<Semaphore>,
+    /// Scans get at most half of the threads, so that point reads do not queue behind them.
+    scans: Semaphore,
+    slowness: AtomicUsize,
 }
 
-/// A reader for threads that must not block on the disk for long. It returns
-/// [`NotCached`](Error::NotCached) once the thread has used its time budget.
-pub struct InlineReader<'s> {
-    all: &'s dyn Reader,
-    cached: &'s dyn Reader,
-}
+impl ReadPool {
+    /// Returns the pool of a process that may use `memory` bytes.
+    pub fn new(memory: u64) -> ReadPool {
+        let threads = (memory / MEMORY_PER_THREAD).clamp(32, 256) as usize;
+        ReadPool {
+            threads: Arc::new(Semaphore::new(threads)),
+            scans: Semaphore::new(threads / 2),
+            slowness: SLOWNESS_MAX.into(),
+        }
+    }
 
-impl<'s> InlineReader<'s> {
-    pub fn new(store: &'s dyn Store) -> InlineReader<'s> {
-        InlineReader {
+    /// Returns the reader for a thread that serves other requests.
+    pub fn inline<'a>(&'a self, store: &'a dyn Store) -> PointReader<'a> {
+        PointReader {
+            pool: self,
             all: store,
             cached: store.cached(),
+            may_block: false,
         }
+    }
+
+    /// Returns the reader for a thread of the pool.
+    pub fn blocking<'a>(&'a self, store: &'a dyn Store) -> PointReader<'a> {
+        PointReader {
+            may_block: true,
+            ..self.inline(store)
+        }
+    }
+
+    /// Runs `read` on a thread of the pool. Returns `None` if none is free in time.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let permit = timeout(POOL_TIMEOUT, self.threads.clone().acquire_owned());
+        let permit = permit.await.ok()?.ok()?;
+        // The permit also covers the memory of the result, until the caller has it.
+        let (result, _permit) = spawn_blocking(|| (read(), permit)).await.ok()?;
+        Some(result)
+    }
+
+    /// Like [`Self::run`], for a read of many rows.
+    pub async fn run_scan<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let _permit = timeout(POOL_TIMEOUT, self.scans.acquire()).await.ok()?;
+        self.run(read).await
     }
 }
 
-impl Reader for InlineReader<'_> {
+/// A reader that measures its point reads. Unless it may block, it returns
+/// [`NotCached`](Error::NotCached) instead of waiting for a slow disk.
+pub struct PointReader<'a> {
+    pool: &'a ReadPool,
+    all: &'a dyn Reader,
+    cached: &'a dyn Reader,
+    may_block: bool,
+}
+
+impl Reader for PointReader<'_> {
     fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
-        let now = Instant::now();
-        let window = READ_TIME
-            .get()
-            .filter(|(since, _)| now < *since + BUDGET_WINDOW);
-        let (since, spent) = window.unwrap_or((now, Duration::ZERO));
-        if spent >= READ_BUDGET {
-            return self.cached.get(column_family, key);
+        let slowness = self.pool.slowness.load(Ordering::Relaxed);
+        // Hits must not hide slow misses. At 0 they cannot, which saves the second lookup.
+        if slowness > 0 && !self.may_block {
+            match self.cached.get(column_family, key) {
+                Err(Error::NotCached) if slowness <= INLINE_SLOWNESS_MAX => {}
+                found => return found,
+            }
         }
+        let began = Instant::now();
         let found = self.all.get(column_family, key);
-        READ_TIME.set(Some((since, spent + now.elapsed())));
+        let is_slow = began.elapsed() > SLOW_READ;
+        let update = |old: usize| {
+            if is_slow {
+                Some((old + SLOW_READ_WEIGHT).min(SLOWNESS_MAX))
+            } else {
+                old.checked_sub(1)
+            }
+        };
+        let _ = (self.pool.slowness).fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
         found
     }
 
-    /// Scans only cached data, because a scan may touch many blocks.
+    /// An inline scan reads only cached data, because it may touch many blocks.
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
-        self.cached.scan(range, reverse, visit)
+        self.scanner().scan(range, reverse, visit)
+    }
+
+    fn scan_page(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut Visitor<'_>,
+    ) -> Result<Option<Bytes>> {
+        self.scanner().scan_page(range, reverse, visit)
+    }
+}
+
+impl PointReader<'_> {
+    fn scanner(&self) -> &dyn Reader {
+        if self.may_block {
+            self.all
+        } else {
+            self.cached
+        }
     }
 }
 
@@ -95,7 +179,7 @@ pub fn short_query(
     }
 }
 
-/// A reader whose scans fail with [`Error::NotCached`] beyond [`SHORT_QUERY_BYTES_MAX`].
+/// A reader whose pages fail with [`Error::NotCached`] beyond [`SHORT_QUERY_BYTES_MAX`].
 struct ShortScans<'a>(&'a dyn Reader);
 
 impl Reader for ShortScans<'_> {
@@ -104,13 +188,22 @@ impl Reader for ShortScans<'_> {
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
+        self.0.scan(range, reverse, visit)
+    }
+
+    fn scan_page(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut Visitor<'_>,
+    ) -> Result<Option<Bytes>> {
         let mut bytes = 0;
-        self.0.scan(range, reverse, &mut |key, row| {
+        let covered = self.0.scan_page(range, reverse, &mut |key, row| {
             bytes += ROW_COST_BYTES + key.len() + row.len();
             bytes <= SHORT_QUERY_BYTES_MAX && visit(key, row)
         })?;
         if bytes <= SHORT_QUERY_BYTES_MAX {
-            Ok(())
+            Ok(covered)
         } else {
             Err(Error::NotCached)
         }
@@ -196,7 +289,16 @@ impl Reader for PageReader<'_> {
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
-        self.store.scan(range, reverse, &mut |key, row| {
+        self.store.scan(range, reverse, visit)
+    }
+
+    fn scan_page(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut Visitor<'_>,
+    ) -> Result<Option<Bytes>> {
+        self.store.scan_page(range, reverse, &mut |key, row| {
             self.before_decoding(row);
             let should_continue = visit(key, row);
             self.decoding.set(None);
@@ -295,21 +397,24 @@ mod tests {
     }
 
     #[test]
-    fn inline_reads_stop_when_the_budget_is_used() {
-        let disk = SlowDisk(READ_BUDGET);
-        let inline = InlineReader {
-            all: &disk,
-            cached: &EmptyCache,
+    fn misses_are_read_inline_only_while_they_are_fast() {
+        let (pool, cache) = (ReadPool::new(0), MemoryStore::default());
+        let (slow, fast) = (SlowDisk(2 * SLOW_READ), SlowDisk(Duration::ZERO));
+        let reader = |all, cached, may_block| PointReader {
+            pool: &pool,
+            all,
+            cached,
+            may_block,
         };
-        let read = || inline.get(ColumnFamily::Data, b"k");
-        assert!(read().is_ok());
-        let (since, spent) = READ_TIME.get().unwrap();
-        assert!(spent >= READ_BUDGET);
-        // Move the window far into the future, so that it cannot expire during the test.
-        READ_TIME.set(Some((since + BUDGET_WINDOW * 1000, spent)));
-        assert!(matches!(read(), Err(Error::NotCached)));
-        READ_TIME.set(Some((since - BUDGET_WINDOW, spent)));
-        assert!(read().is_ok(), "a new window resets the budget");
+        let successes = |reader: &PointReader| {
+            let reads = (0..1000).map(|_| reader.get(ColumnFamily::Data, b"k"));
+            reads.filter(Result::is_ok).count()
+        };
+        let inline = reader(&slow, &EmptyCache, false);
+        assert_eq!(successes(&reader(&slow, &cache, false)), 1000);
+        assert_eq!(successes(&inline), 0, "hits say nothing about the disk");
+        assert_eq!(successes(&reader(&fast, &EmptyCache, true)), 1000);
+        assert!((1..=3).contains(&successes(&inline)));
         let range = KeyRange {
             column_family: ColumnFamily::Data,
             start: Bytes::new(),

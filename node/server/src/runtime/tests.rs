@@ -302,6 +302,7 @@ fn reactor_task(
         store,
         log: log_sender,
         engine: bounded(1).0,
+        staging: bounded(1).0,
         network,
         fatal: fatal(),
         version: Arc::new(|_| Ok(())),
@@ -400,6 +401,8 @@ fn waiting_for_a_thread_does_not_block_other_tasks() {
 
 #[test]
 fn uncached_read_completes_despite_a_full_mailbox() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _context = runtime.enter();
     let dir = tempfile::tempdir().unwrap();
     let open = || {
         let (engine, staging) = (dir.path().join("engine"), dir.path().join("staging"));

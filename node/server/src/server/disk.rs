@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kv_core::store::{LogStore, Store};
 use uuid::{Uuid, Version};
@@ -135,14 +135,22 @@ impl Disk {
     }
 }
 
-/// Frees the space of deleted data whenever the node rejects writes, until the node has stopped.
+/// Compacts deleted data until the node has stopped. It works without a pause while the node
+/// rejects writes. Otherwise it serves only scans, for at most a fifth of the time.
 fn reclaim(store: &Weak<RocksStore>, space: &Weak<SpaceMonitor>) {
+    let mut next_for_scans = Instant::now();
     while let Some(mode) = space.upgrade().map(|space| space.mode()) {
-        let store = mode.rejects_writes().then(|| store.upgrade()).flatten();
+        let began = Instant::now();
         // The node's own writes meet and report the same errors.
-        if !store.is_some_and(|store| store.reclaim().unwrap_or(false)) {
-            std::thread::sleep(Duration::from_secs(1));
+        match store.upgrade() {
+            Some(store) if mode.rejects_writes() && store.reclaim().unwrap_or(false) => continue,
+            Some(store) if began >= next_for_scans => {
+                let _ = store.compact_waste();
+                next_for_scans = began + 5 * began.elapsed();
+            }
+            _ => {}
         }
+        std::thread::sleep(Duration::from_secs(1));
     }
 }
 

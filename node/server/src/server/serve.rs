@@ -302,6 +302,10 @@ async fn monitor(
             volume_bytes = space.total;
             mailboxes.set_volume_bytes(volume_bytes);
         }
+        if let Ok(space) = space {
+            let [growth, repair] = control.space.usable_bytes(space);
+            mailboxes.admission.volume.set_free_bytes(growth, repair);
+        }
         if space.is_ok_and(|space| size.has_grown(space.total)) {
             mailboxes.disk_grew();
         }

@@ -154,6 +154,13 @@ impl SpaceMonitor {
         file_system_space(&self.dir)
     }
 
+    /// Returns the bytes that may be written before the node rejects user writes, and before it
+    /// rejects Raft entries.
+    pub fn usable_bytes(&self, space: Space) -> [u64; 2] {
+        let reserve = self.config.reserve(space.total);
+        [reserve, reserve / 4].map(|kept| space.free.saturating_sub(kept))
+    }
+
     fn remove_ballast(&self) -> Result<()> {
         match fs::remove_file(&self.ballast) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {

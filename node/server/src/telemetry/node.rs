@@ -47,6 +47,7 @@ pub struct NodeMetrics {
     leaders: IntGauge,
     leaderless: IntGauge,
     log_memory: IntGauge,
+    catch_up_logs: IntGauge,
     dedup_entries: IntGauge,
     requests_in_flight: IntGauge,
     disk_free: IntGauge,
@@ -294,6 +295,11 @@ impl NodeMetrics {
             &self.log_memory,
         );
         bytes(
+            "raft_catch_up_log",
+            "Entries on the volume that are retained for replicas that are absent or being copied",
+            &self.catch_up_logs,
+        );
+        bytes(
             "disk_free",
             "Free space of the data directory's file system",
             &self.disk_free,
@@ -369,6 +375,7 @@ impl NodeMetrics {
         self.replicas.set(sum(&|r| r.1.0));
         self.leaders.set(sum(&|r| r.1.1));
         self.leaderless.set(sum(&|r| r.1.2));
+        self.catch_up_logs.set(sum(&|r| r.0.catch_up_log_bytes));
         self.log_memory.set(sum(&|r| r.2.0 as u64));
         self.dedup_entries.set(sum(&|r| r.2.1 as u64));
         self.requests_in_flight.set(sum(&|r| r.2.2 as u64));

@@ -68,8 +68,7 @@ pub fn owned(reactor: &Reactor) -> Vec<KeyRange> {
         let key = replica_key(group.id, group.replica);
         let next = [&key[..], &[0]].concat();
         own(key, next.into());
-        // A leader also owns the snapshot catch-up log.
-        if group.is_leader() {
+        if group.log().catch_up_base.is_some() {
             let tail = |id: u64| Bytes::from([&b"t"[..], &id.to_be_bytes()].concat());
             own(tail(group.id.0), tail(group.id.0 + 1));
         }

@@ -238,7 +238,7 @@ impl Leaderless {
                 let paged = page_of(&rows, &page, |rows| read::page(rows, &page));
                 let paged = paged.map_err(|error| error.to_string())?;
                 let tags: Vec<u64> = paged.items.iter().map(|item| tag_of(item)).collect();
-                let rows = match (page.reverse, paged.last, paged.split_boundary) {
+                let rows = match (page.reverse, paged.last, paged.resume_at) {
                     (true, last, boundary) => last.or(boundary).unwrap_or(page.start)..page.end,
                     (false, Some(last), _) => page.start..Bytes::from([&last[..], &[0]].concat()),
                     (false, None, boundary) => page.start..boundary.unwrap_or(page.end),

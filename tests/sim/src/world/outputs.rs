@@ -254,6 +254,10 @@ impl World {
                 Ok(())
             }
             Output::Stage { stage, pairs } => node.disk.store.stage(stage, &pairs),
+            Output::AwaitStaging(ack) => {
+                let (after, input) = (self.random.below(MILLISECOND), Box::new(Input::Staged(ack)));
+                return self.push_at(after, id, LocalEvent::Input { reactor, input });
+            }
             Output::Unstage(stage) => node.disk.store.unstage(stage),
             other => {
                 return self.fail(format!("unsupported output: {other:?}"));
@@ -321,6 +325,7 @@ fn fingerprint(output: &Output) -> [u64; 2] {
         Output::ReadSnapshot { transfer, .. } => [10, *transfer],
         Output::CloseSnapshot(transfer) => [11, *transfer],
         Output::Stage { stage, .. } => [12, *stage],
+        Output::AwaitStaging(_) => [20, 0],
         Output::Unstage(stage) => [13, *stage],
         Output::Install { stage, .. } => [14, *stage],
         Output::RecordVersion(version) => [15, u64::from(*version)],

@@ -1,11 +1,9 @@
 //! Holds back tombstone GC in a split child until its parent has sent all earlier changes.
 
-use bytes::Bytes;
-
 use crate::api::{ChangeLogState, Error, Operation, Response, Rows, RowsResponse};
 use crate::changefeed::changes::GC_PAUSE_US;
 use crate::changefeed::consumer::{Job, Plan, PlanError};
-use crate::changefeed::tasks::{Progress, RequestOutcome, TaskId, Tasks};
+use crate::changefeed::tasks::{Progress, RequestOutcome, Task, TaskId, Tasks};
 use crate::context::Context;
 use crate::partition::Partition;
 use crate::partition::consumers::{ConsumerUpdate, TOMBSTONE_GC_ID, parent_is_drained};
@@ -14,7 +12,7 @@ use crate::partition::consumers::{ConsumerUpdate, TOMBSTONE_GC_ID, parent_is_dra
 pub struct AwaitParent;
 
 impl Job for AwaitParent {
-    fn next_read(&self, _: &Context, _: &Partition, _: &Bytes) -> Option<Rows> {
+    fn next_read(&self, _: &Context, _: &Partition, _: &Task) -> Option<Rows> {
         None
     }
 

@@ -1,17 +1,16 @@
 //! Schedules the backfill of new global indexes, and reports its progress.
 
-use bytes::Bytes;
-
 use super::entries::{entries_of_items, group_entries};
 use crate::admission::background::Work;
 use crate::api::{Error, RequestClass, Response, Rows, RowsResponse};
-use crate::changefeed::changes::{rows_from, successor};
+use crate::changefeed::changes::rows_from;
 use crate::changefeed::consumer::{Job, Plan, PlanError};
-use crate::changefeed::tasks::{JobKind, Progress, RequestOutcome, TaskId, Tasks};
+use crate::changefeed::tasks::{JobKind, Progress, RequestOutcome, Task, TaskId, Tasks};
 use crate::context::Context;
 use crate::meta::wire::BackfillReport;
 use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
+use crate::store::key_after;
 
 /// An index whose page has failed yields to others for this multiple of the time that the page
 /// took.
@@ -24,10 +23,10 @@ const TOKEN_BYTES: usize = 16;
 pub struct Backfill;
 
 impl Job for Backfill {
-    fn next_read(&self, cx: &Context, partition: &Partition, at: &Bytes) -> Option<Rows> {
+    fn next_read(&self, cx: &Context, partition: &Partition, task: &Task) -> Option<Rows> {
         Some(Rows {
             max_bytes: cx.config.tuning.backfill_page_bytes,
-            ..rows_from(partition, at.clone())
+            ..rows_from(partition, task.ahead().at.clone())
         })
     }
 
@@ -46,7 +45,7 @@ impl Job for Backfill {
             &read.rows,
         )?;
         let at = match &read.last {
-            Some(last) if !active(Mutant::BackfillsOnePage) => successor(last),
+            Some(last) if !active(Mutant::BackfillsOnePage) => key_after(last),
             _ => partition.state.end.clone(),
         };
         Ok(Plan {
@@ -155,6 +154,7 @@ fn token(table: &[u8], key: &[u8]) -> u128 {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
     use crate::changefeed::fixtures::{GROUP, consumer, leader};
     use crate::partition::consumers::ConsumerKind;

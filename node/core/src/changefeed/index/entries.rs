@@ -9,6 +9,7 @@ use kv_model::index::IndexSchema;
 use crate::api::{Entries, Entry, Operation, Row};
 use crate::context::Context;
 use crate::ids::GroupId;
+use crate::mutants::{Mutant, active};
 use crate::partition::command::ChangeRecord;
 use crate::partition::{TableDefinition, encode_record, encode_tombstone};
 use crate::stored::{self, Undecodable};
@@ -44,6 +45,11 @@ pub fn entries_of_changes(
 ) -> Result<ByRow, Undecodable> {
     let mut rows = ByRow::new();
     for change in changes {
+        if change.summary.is_some_and(|it| !it.changes_indexes)
+            && !active(Mutant::IndexReadsPartialChange)
+        {
+            continue;
+        }
         let (old, new) = (item_in(change.old.as_ref())?, item_in(change.new.as_ref())?);
         let entries = definition.entries(index, &change.row, old.as_ref(), new.as_ref());
         let (before, after) = entries.map_err(Undecodable::item)?;

@@ -93,6 +93,9 @@ pub struct RaftGroup {
     no_vote_until: u64,
     /// The replica does not campaign until it has replayed its log up to this index.
     replay_to: u64,
+    /// No voter needs the entries up to this index, as far as this replica knows. Leaders announce
+    /// it, so that the next leader has what an absent voter lacks.
+    voters_index: u64,
     unsynced: VecDeque<Unsynced>,
     /// The hard state that was last returned for writing.
     written: HardState,
@@ -206,6 +209,7 @@ impl RaftGroup {
                 0
             },
             replay_to,
+            voters_index: 0,
             unsynced: VecDeque::new(),
             written,
             installing: false,
@@ -379,13 +383,38 @@ impl RaftGroup {
         }
     }
 
-    /// Returns the lowest match index among the voters and learners that are not excluded. Returns
-    /// `None` if this replica is not the leader.
-    pub fn min_match_index(&self, is_excluded: impl Fn(ReplicaId) -> bool) -> Option<u64> {
-        let all = self.raw.raft.prs().iter();
-        let counted = all.filter(|(id, _)| !is_excluded(ReplicaId(**id)));
-        let least = counted.map(|(_, progress)| progress.matched).min();
-        self.is_leader().then(|| least.unwrap_or(0))
+    /// Returns the index after which other replicas may need entries from this one. A leader leaves
+    /// out the excluded replicas, and those that need a snapshot anyway.
+    pub fn needed_index(&self, is_excluded: impl Fn(ReplicaId) -> bool) -> u64 {
+        let base = self.log().retained_base();
+        if !self.is_leader() {
+            return self.voters_index.max(base);
+        }
+        let others = self.raw.raft.prs().iter().filter(|(id, progress)| {
+            **id != self.replica.0 && progress.next_idx > base && !is_excluded(ReplicaId(**id))
+        });
+        let matched = others.map(|(id, progress)| match progress.matched {
+            0 if self.voters().contains(id) => self.voters_index,
+            matched => matched,
+        });
+        matched.fold(self.committed(), u64::min).max(base)
+    }
+
+    /// Tells the receiver of an append or a heartbeat which entries the voters no longer need. Raft
+    /// uses the field `commit_term` only in elections.
+    pub fn announce_voters_index(&mut self, message: &mut Message) {
+        if matches!(
+            message.get_msg_type(),
+            MessageType::MsgAppend | MessageType::MsgHeartbeat
+        ) {
+            self.record_voters_index(self.needed_index(|id| !self.voters().contains(&id.0)));
+            message.commit_term = self.voters_index;
+        }
+    }
+
+    /// Notes that no voter needs the entries up to `index`.
+    pub fn record_voters_index(&mut self, index: u64) {
+        self.voters_index = index;
     }
 
     /// Returns a replica's progress as this leader sees it, or `None` if it is not a member.
@@ -442,6 +471,15 @@ impl RaftGroup {
         };
         let conf = self.log().conf_state();
         self.is_leader() && has_majority(&conf.voters) && has_majority(&conf.voters_outgoing)
+    }
+
+    /// Whether the voters that are caught up are a majority.
+    pub fn can_commit(&self, now: Now) -> bool {
+        let voters = self.voters().iter();
+        2 * voters
+            .filter(|id| self.is_caught_up(ReplicaId(**id), now))
+            .count()
+            > self.voters().len()
     }
 
     /// Whether a membership change is in progress.
@@ -549,7 +587,7 @@ impl RaftGroup {
         if self.is_leader() {
             self.led_at = now.mono_us;
         }
-        let term = message.term;
+        let (term, voters_index) = (message.term, message.commit_term);
         let committed = match kind {
             MessageType::MsgAppend => Some(message.commit),
             // A heartbeat's `commit` is capped at the receiver's match index, so use `index`.
@@ -570,6 +608,7 @@ impl RaftGroup {
             self.record_leader_contact(term, peer, sent_at, now);
             if let Some(index) = committed {
                 self.record_leader_commit(index, now);
+                self.record_voters_index(voters_index);
             }
         }
         self.after_step(before);

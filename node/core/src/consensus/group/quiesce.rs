@@ -140,6 +140,7 @@ impl RaftGroup {
             .insert(heartbeat.from, tick.now.mono_us);
         self.record_leader_contact(heartbeat.term, heartbeat.from, sent_at, tick.now);
         self.record_leader_commit(heartbeat.commit, tick.now);
+        self.record_voters_index(heartbeat.commit);
         self.quiesced_at = is_idle.then_some(tick.number);
         true
     }

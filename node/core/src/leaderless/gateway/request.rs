@@ -199,6 +199,7 @@ impl Pending {
                 reverse,
                 max_rows,
                 max_bytes: max_bytes.min(PAGE_BYTES),
+                is_page: matches!(self.operation, Operation::Page(_)),
                 ..ScanRows::default()
             };
             (scan.start < scan.end).then_some(ReplicaCall::Scan(scan))

@@ -117,6 +117,7 @@ pub(super) fn rows_response(merged: &Merged, state: ChangeLogState) -> RowsRespo
     RowsResponse {
         rows: merged.rows.iter().map(row).collect(),
         last: merged.last.clone(),
+        next_expiry_s: None,
         log: Some(state),
     }
 }

@@ -20,7 +20,7 @@ use crate::leaderless::siblings::{CausalContext, Dot, DotVector, Sibling, Siblin
 use crate::meta::leaderless::leaf_of;
 use crate::meta::records::{GroupRecord, TtlSettings};
 use crate::mutants::{Mutant, active};
-use crate::read::is_expired;
+use crate::read::expiry_of;
 use crate::store::{ColumnFamily, KeyRange};
 use crate::stored::Undecodable;
 use crate::time::HlcTimestamp;
@@ -109,8 +109,14 @@ impl SweepRules {
     }
 
     fn has_expired(&self, sibling: &Sibling) -> Result<bool, Undecodable> {
+        let both = self.expiry_s(sibling)?.zip(self.ttl.as_ref());
+        Ok(both.is_some_and(|(at_s, ttl)| at_s < ttl.before_s))
+    }
+
+    /// When a sibling expires, in seconds since the Unix epoch.
+    pub fn expiry_s(&self, sibling: &Sibling) -> Result<Option<u64>, Undecodable> {
         let both = sibling.item.as_ref().zip(self.ttl.as_ref());
-        both.map_or(Ok(false), |(item, ttl)| is_expired(item, ttl))
+        both.map_or(Ok(None), |(item, ttl)| expiry_of(item, ttl))
     }
 
     fn can_purge(&self, set: &SiblingSet) -> bool {

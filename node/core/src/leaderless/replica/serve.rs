@@ -316,6 +316,13 @@ impl Replicas {
             ReplicaCall::Scan(scan) | ReplicaCall::Sweep(scan)
                 if is_inside(scan) && scan.start < scan.end =>
             {
+                // The engine may lack rows that the tree already has.
+                let mut cached = self
+                    .journals
+                    .get(&group.root)
+                    .into_iter()
+                    .flat_map(|it| it.rows.range::<Bytes, _>(&scan.start..&scan.end));
+                response.next_expiry_s = cached.next().map(|_| 0);
                 rows(scan, scan.start.clone(), scan.end.clone())
             }
             ReplicaCall::ScanHints(scan) if is_inside(scan) && scan.start < scan.end => {
@@ -499,6 +506,12 @@ impl Replicas {
                 let rules = SweepRules::new(cx, &job.group, horizon, expires_items(cx, &job.group));
                 let mut changes = Vec::new();
                 for (key, set) in sets {
+                    let times = set
+                        .siblings
+                        .iter()
+                        .flat_map(|it| rules.expiry_s(it))
+                        .flatten();
+                    job.response.next_expiry_s = times.chain(job.response.next_expiry_s).min();
                     match rules.applies_to(&set) {
                         Ok(is_due) => changes.extend(is_due.then_some((key, RowChange::Sweep))),
                         Err(error) => {
@@ -507,6 +520,7 @@ impl Replicas {
                         }
                     }
                 }
+                job.response.count = changes.len() as u64;
                 self.jobs.insert(id, job);
                 return self.change_rows(cx, id, changes);
             }
@@ -532,6 +546,7 @@ fn rows(scan: &ScanRows, start: Bytes, end: Bytes) -> Operation {
         end,
         reverse: scan.reverse,
         max_rows: scan.max_rows,
+        is_page: scan.is_page,
         max_bytes: scan.max_bytes.clamp(1, SCAN_BYTES_MAX),
         ..Rows::default()
     })

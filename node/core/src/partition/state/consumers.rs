@@ -85,7 +85,7 @@ impl PartitionState {
 
     /// Returns whether a consumer that is registered now would receive every change in full.
     fn can_add_consumers(&self) -> bool {
-        !self.intents.any_lacks_old() || active(Mutant::AddsConsumerDespiteIntents)
+        !self.intents.has_partial() || active(Mutant::AddsConsumerDespiteIntents)
     }
 
     fn empty(&mut self, batch: &mut Batch) {

@@ -195,7 +195,8 @@ impl PartitionState {
         let tombstone = self.apply_version(&mut write, origin.timestamp)?;
         if self.is_logged() && !write.unlogged {
             let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-            let bytes = CHANGE_BYTES + write.row.len() + len(&write.record) + len(&write.old);
+            let new = write.record.clone().filter(|_| !write.omits_new);
+            let bytes = CHANGE_BYTES + write.row.len() + len(&new) + len(&write.old);
             self.replica.logged_bytes += bytes as u64;
             let change = ChangeRecord {
                 format: 1,
@@ -204,7 +205,8 @@ impl PartitionState {
                 origin: 0,
                 cause: cause.into(),
                 row: write.row.clone(),
-                new: write.record.clone().filter(|_| tombstone.is_none()),
+                new: new.filter(|_| tombstone.is_none()),
+                summary: write.summary,
                 old: write.old,
                 logged_bytes: self.replica.logged_bytes,
                 tombstone,

@@ -5,9 +5,10 @@ use raft::eraftpb::HardState;
 
 use super::Snapshots;
 use super::receive::Received;
+use crate::admission::volume::Purpose;
 use crate::context::Context;
 use crate::context::config::Config;
-use crate::context::io::{Fatal, Lane, Output};
+use crate::context::io::{Fatal, Lane, Output, PendingAck};
 use crate::context::replicas::StateMachine;
 use crate::context::reservations::holds_rows;
 use crate::events::{Kind, Reason};
@@ -19,6 +20,13 @@ use crate::scheduler::plan;
 use crate::store::{Batch, ColumnFamily, LogWrite};
 use crate::version;
 use crate::wire::{PeerMessage, RaftMessage, SnapshotAck, SnapshotChunk, Target};
+
+impl PendingAck {
+    pub(crate) fn send(self, cx: &mut Context) {
+        let message = PeerMessage::SnapshotAck(self.ack);
+        cx.send(self.to, Target::Reactor(self.reactor), Lane::Small, message);
+    }
+}
 
 impl Snapshots {
     /// Stages a chunk. After the last one, offers the snapshot to Raft and returns its group. The
@@ -42,15 +50,19 @@ impl Snapshots {
         let lacks_memory = chunk.number == 0
             && !cx.admission.state.reject_entries
             && !self.receivers.has_memory_for(id, cx.config.reactors);
+        let reply = |ack| PendingAck {
+            to: from,
+            reactor,
+            ack,
+        };
+        let rejection = reply(SnapshotAck {
+            group: chunk.group,
+            transfer: chunk.transfer,
+            rejected: true,
+            ..Default::default()
+        });
         if lacks_memory || is_new_learner(&cx.view, id, to) && !has_space_for_learner(cx, id) {
-            let ack = SnapshotAck {
-                group: chunk.group,
-                transfer: chunk.transfer,
-                rejected: true,
-                ..Default::default()
-            };
-            let kind = PeerMessage::SnapshotAck(ack);
-            cx.send(from, Target::Reactor(reactor), Lane::Small, kind);
+            rejection.send(cx);
             return None;
         }
         // Do not respond to a lagging replica's snapshot. After a rejection the leader would resend
@@ -58,57 +70,70 @@ impl Snapshots {
         if cx.admission.rejects_entries_of(id) {
             return None;
         }
-        let origin = cx.origin();
+        let (origin, total_bytes) = (cx.origin(), chunk.total_bytes);
         if !chunk.end.is_empty() && !cx.config.reservations.is_free(to, &chunk.start, &chunk.end) {
-            let ack = SnapshotAck {
-                group: chunk.group,
-                transfer: chunk.transfer,
-                ..Default::default()
-            };
-            self.reject_snapshot(cx, from, reactor, ack);
+            cx.counts.snapshots_overlapping += 1;
+            self.reject_snapshot(cx, rejection);
             return None;
         }
         match self
             .receivers
             .on_chunk(from, chunk, origin, cx.now, &mut cx.outbox.outputs)
         {
-            Received::Staged(ack, Some(_)) if !self.reserve_snapshot_range(&cx.config, id, to) => {
-                self.reject_snapshot(cx, from, reactor, ack);
+            Received::Staged(ack, None) if self.fits(cx, id, to, total_bytes) => {
+                cx.outbox.push(Output::AwaitStaging(reply(ack)));
             }
-            Received::Staged(ack, message) => {
-                cx.send(
-                    from,
-                    Target::Reactor(reactor),
-                    Lane::Small,
-                    PeerMessage::SnapshotAck(ack),
-                );
-                if let Some(message) = message {
-                    let raft = RaftMessage {
-                        group: id,
-                        sent_at: 0,
-                        echo: 0,
-                        message,
-                    };
-                    cx.replicas.get_mut(&id)?.group.step(from, raft, cx.now);
-                    return Some(id);
-                }
+            Received::Staged(_, None) => self.reject_snapshot(cx, rejection),
+            Received::Staged(_, Some(_)) if !self.reserve_snapshot_range(&cx.config, id, to) => {
+                cx.counts.snapshots_overlapping += 1;
+                self.reject_snapshot(cx, rejection);
             }
-            Received::Rejected(ack) => {
-                cx.send(
-                    from,
-                    Target::Reactor(reactor),
-                    Lane::Small,
-                    PeerMessage::SnapshotAck(ack),
-                );
+            Received::Staged(ack, Some(message)) => {
+                reply(ack).send(cx);
+                let raft = RaftMessage {
+                    group: id,
+                    sent_at: 0,
+                    echo: 0,
+                    message,
+                };
+                cx.replicas.get_mut(&id)?.group.step(from, raft, cx.now);
+                return Some(id);
             }
+            Received::Rejected(ack) => reply(ack).send(cx),
             Received::Malformed(ack, error) => {
                 cx.report_malformed_transfer(id, from, &error);
-                let kind = PeerMessage::SnapshotAck(ack);
-                cx.send(from, Target::Reactor(reactor), Lane::Small, kind);
+                reply(ack).send(cx);
             }
             Received::Ignored => {}
         }
         None
+    }
+
+    /// Whether the rest of a snapshot fits on the volume, beside the replica's old rows and the
+    /// other incoming snapshots.
+    fn fits(&mut self, cx: &mut Context, id: GroupId, to: ReplicaId, total_bytes: u64) -> bool {
+        let is_move = is_new_learner(&cx.view, id, to) && !needs_repair(&cx.view, id);
+        let purpose = if is_move {
+            Purpose::Growth
+        } else {
+            Purpose::Repair
+        };
+        let (volume, now_us) = (&cx.config.admission.volume, cx.now.mono_us);
+        let left = self
+            .receivers
+            .reserve_space(id, total_bytes, &volume.incoming);
+        let free = volume.free_bytes(purpose);
+        if left <= free {
+            return left == 0 || volume.incoming.bytes() as u64 <= free;
+        }
+        if !volume.has_refused(purpose, now_us) {
+            volume.refuse(purpose, now_us + cx.config.tuning.low_space_backoff_us);
+            let mut event = cx.replica_event(id, Kind::SnapshotRefused, Reason::LowDiskSpace);
+            let missing_mib = (left - free).div_ceil(1 << 20);
+            event.detail = Some(format!("enlarge the volume by at least {missing_mib} MiB"));
+            cx.emit(event);
+        }
+        false
     }
 
     /// Discards a snapshot that Raft has ignored, because the replica already had its entries.
@@ -123,18 +148,11 @@ impl Snapshots {
         }
     }
 
-    /// Rejects a snapshot because another local replica holds some of its rows. The leader retries
-    /// later.
-    fn reject_snapshot(&mut self, cx: &mut Context, from: NodeId, reactor: u32, ack: SnapshotAck) {
-        cx.counts.snapshots_overlapping += 1;
+    /// Rejects a snapshot, and discards what was staged of it. The leader retries later.
+    fn reject_snapshot(&mut self, cx: &mut Context, rejection: PendingAck) {
         self.receivers
-            .forget(GroupId(ack.group), &mut cx.outbox.outputs);
-        let ack = SnapshotAck {
-            rejected: true,
-            ..ack
-        };
-        let kind = PeerMessage::SnapshotAck(ack);
-        cx.send(from, Target::Reactor(reactor), Lane::Small, kind);
+            .forget(GroupId(rejection.ack.group), &mut cx.outbox.outputs);
+        rejection.send(cx);
     }
 
     /// Reserves the range of a fully received snapshot. Returns false if another replica holds some
@@ -234,10 +252,14 @@ impl Snapshots {
 /// Whether the disk has space for a new learner. A repair may use the space that is reserved
 /// from client writes.
 fn has_space_for_learner(cx: &Context, id: GroupId) -> bool {
-    let (state, now_us) = (&cx.view.state, cx.now.mono_us);
-    let is_missing = || { cx.view.group(id) }.is_some_and(|g| plan::needs_repair(state, g));
+    let now_us = cx.now.mono_us;
     !cx.admission.low_space_backoff.is_in_effect(now_us)
-        || !cx.admission.full_disk_backoff.is_in_effect(now_us) && is_missing()
+        || !cx.admission.full_disk_backoff.is_in_effect(now_us) && needs_repair(&cx.view, id)
+}
+
+fn needs_repair(view: &View, id: GroupId) -> bool {
+    view.group(id)
+        .is_some_and(|group| plan::needs_repair(&view.state, group))
 }
 
 /// Whether a replica is being added to a partition. A voter that has only fallen behind is not:

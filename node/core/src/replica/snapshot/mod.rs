@@ -14,9 +14,9 @@
 //!
 //! # Modules
 //! - `send`, `receive`: the two sides of a transfer.
-//! - `outgoing`: starts the transfers that Raft asks for, and queues and throttles those of moves.
+//! - `outgoing`: starts the transfers that Raft asks for, queues those of moves, and throttles all.
 //! - [`install`]: admits incoming snapshots and installs them.
-//! - [`catch_up`]: the entries that are applied during a transfer.
+//! - [`catch_up`]: the entries that a replica lacks after a transfer or an absence.
 
 pub mod catch_up;
 pub mod install;

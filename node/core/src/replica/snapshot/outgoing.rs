@@ -1,4 +1,4 @@
-//! Connects outgoing transfers to their replicas, and throttles those that move replicas.
+//! Connects outgoing transfers to their replicas, and throttles them.
 
 use bytes::Bytes;
 use raft::ProgressState;
@@ -109,6 +109,12 @@ impl Snapshots {
     pub fn tick(&mut self, cx: &mut Context) {
         let replicas = &cx.replicas;
         let leads = |group: GroupId| replicas.get(&group).is_some_and(|r| r.group.is_leader());
+        let is_stopped = |id| {
+            replicas
+                .get(&id)
+                .is_some_and(|it| !it.group.can_commit(cx.now))
+        };
+        self.senders.exempt_needed_voters(is_stopped);
         let actions = self.senders.tick(leads, cx.now, &mut cx.outbox.outputs);
         execute_sender_actions(cx, actions);
         self.tick_catch_up(cx);
@@ -145,12 +151,17 @@ impl Snapshots {
 fn execute_sender_actions(cx: &mut Context, sent: impl IntoIterator<Item = SenderAction>) {
     for sent in sent {
         match sent {
-            SenderAction::Chunk(to, chunk) => cx.send(
-                to,
-                Target::Group(GroupId(chunk.group)),
-                Lane::Bulk,
-                PeerMessage::SnapshotChunk(chunk),
-            ),
+            SenderAction::Chunk(to, mut chunk) => {
+                let id = GroupId(chunk.group);
+                let measured = cx.replicas.get(&id).and_then(|it| it.measured_bytes);
+                chunk.total_bytes = measured.unwrap_or(0);
+                cx.send(
+                    to,
+                    Target::Group(id),
+                    Lane::Bulk,
+                    PeerMessage::SnapshotChunk(chunk),
+                );
+            }
             SenderAction::Failed(group, to) => {
                 if let Some(replica) = cx.replicas.get_mut(&group) {
                     replica.group.snapshot_failed(to);

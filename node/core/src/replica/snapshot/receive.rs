@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use raft::eraftpb;
 
 use super::{TIMEOUT_US, TRANSFERS_MAX, WINDOW};
+use crate::admission::{Charge, Usage};
 use crate::context::io::Output;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
@@ -36,6 +37,8 @@ pub struct IncomingSnapshot {
     pub stage: u64,
     /// The size of the staged rows, in bytes.
     pub bytes: usize,
+    /// The space on the volume that the remaining rows will take.
+    space: Charge,
     last_message_us: u64,
     pub kept: KeptRows,
     /// The metadata rows so far. They are decoded as they arrive, so that no chunk is kept.
@@ -142,6 +145,7 @@ impl Receivers {
                 early: BTreeMap::new(),
                 stage,
                 bytes: 0,
+                space: Charge::default(),
                 last_message_us: now.mono_us,
                 kept: KeptRows::default(),
                 metadata: MetaState::default(),
@@ -176,6 +180,16 @@ impl Receivers {
             ..rejection
         };
         Received::Staged(ack, message)
+    }
+
+    /// Charges `incoming` for the rest of a group's snapshot, and returns that size in bytes.
+    pub fn reserve_space(&mut self, group: GroupId, total_bytes: u64, incoming: &Usage) -> u64 {
+        let Some(snapshot) = self.receiving.get_mut(&group) else {
+            return 0;
+        };
+        let left = total_bytes.saturating_sub(snapshot.bytes as u64);
+        snapshot.space = incoming.charge(left as usize);
+        left
     }
 
     /// Whether a group's snapshot may begin on one of a node's `reactors`, given the memory of

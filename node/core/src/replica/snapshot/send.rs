@@ -46,18 +46,19 @@ struct OutgoingSnapshot {
     /// When a chunk was last sent or acknowledged, in monotonic µs.
     progressed_at: u64,
     last_message_us: u64,
-    /// Whether the receiver is a partition's learner. Such transfers share a bandwidth limit.
-    /// Transfers to lagging replicas are not limited.
+    /// Whether the receiver is a partition's learner.
     is_move: bool,
     /// Whether so much was written during the transfer that it ignores the limit.
     is_exempt: bool,
+    /// Whether the group commits nothing until the receiver has the snapshot.
+    is_needed: bool,
     /// The bytes in the acknowledged chunks.
     acknowledged: u64,
 }
 
 impl OutgoingSnapshot {
     fn is_limited(&self) -> bool {
-        self.is_move && !self.is_exempt
+        self.group != GroupId::META && !self.is_exempt && !self.is_needed
     }
 
     /// Sends the chunks that fit into the window. The first chunk is sent alone, because it
@@ -95,7 +96,7 @@ pub struct Senders {
     moved: BTreeMap<GroupId, u64>,
 }
 
-/// The bandwidth limit for moves: a token bucket that holds the bytes of one second.
+/// The bandwidth limit for snapshots: a token bucket that holds the bytes of one second.
 #[derive(Debug, Default)]
 struct RateLimit {
     /// Bytes per second, or 0 for no limit.
@@ -174,6 +175,13 @@ impl Senders {
         sending
             .filter(|s| s.group == group)
             .for_each(|s| s.is_exempt = true);
+    }
+
+    /// Exempts the transfers to voters for as long as their group `is_stopped` without them.
+    pub fn exempt_needed_voters(&mut self, is_stopped: impl Fn(GroupId) -> bool) {
+        for sending in self.sending.values_mut() {
+            sending.is_needed = !sending.is_move && is_stopped(sending.group);
+        }
     }
 
     /// Cancels the completion notice of a transfer, because the replica has reported its position
@@ -258,6 +266,7 @@ impl Senders {
             last_message_us: now.mono_us,
             is_move,
             is_exempt: false,
+            is_needed: false,
             acknowledged: 0,
         };
         self.sending.insert(transfer, sending);

@@ -112,6 +112,8 @@ struct WriteTransaction {
     /// The record of another attempt with the same client token. That attempt is completed after
     /// this one has aborted.
     earlier_commit: Option<Record>,
+    /// The request, for as long as another attempt may follow this one.
+    request: Option<crate::context::io::TransactWrite>,
     /// See [`Record::sizes`].
     sizes: Vec<u64>,
     /// The final response to the client.

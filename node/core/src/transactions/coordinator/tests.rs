@@ -56,6 +56,7 @@ fn with_transaction(items: usize, has_client_token: bool) -> Reactor {
         commit_timestamp: HlcTimestamp::default(),
         version: None,
         earlier_commit: None,
+        request: None,
         sizes: Vec::new(),
         result: None,
     };

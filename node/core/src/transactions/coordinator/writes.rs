@@ -60,7 +60,7 @@ impl Coordinator {
             digest,
             writes,
             deadline_us,
-        } = transact;
+        } = transact.clone();
         let reject = |error| Output::TransactResult {
             token,
             result: Err(TransactError::Failed(error)),
@@ -109,6 +109,7 @@ impl Coordinator {
             commit_timestamp: HlcTimestamp::default(),
             version: None,
             earlier_commit: None,
+            request: Some(transact),
             sizes: Vec::new(),
             result: None,
         };
@@ -355,6 +356,7 @@ impl Coordinator {
             commit_timestamp: record.commit_timestamp,
             version: None,
             earlier_commit: None,
+            request: None,
             sizes: Vec::new(),
             result: Some(Ok(TransactResult::AlreadyCommitted(record.sizes))),
         };
@@ -502,6 +504,10 @@ impl Coordinator {
                 let token = running.token.take();
                 self.complete_committed(cx, table, record, token, deadline_us);
             }
+            if let Some(request) = self.take_retry(cx, number) {
+                self.running.remove(&number);
+                return self.on_transact_write(cx, request);
+            }
             return self.end_transaction(&mut cx.outbox, number, None);
         }
         cx.counts.transactions_committed += 1;
@@ -521,6 +527,26 @@ impl Coordinator {
         }
         self.close_record(cx, number);
         self.end_transaction(&mut cx.outbox, number, None);
+    }
+
+    /// Returns the request of an aborted attempt that has expired early, because the clock of its
+    /// record's partition is ahead. The gateway now knows that clock, so another attempt succeeds.
+    fn take_retry(&mut self, cx: &Context, number: u64) -> Option<TransactWrite> {
+        let running = self.running.get_mut(&number)?;
+        let attempt = &running.attempt;
+        let time = cx
+            .gateway
+            .time_of(&cx.view, attempt.table, &attempt.record, cx.now);
+        let until_us = running
+            .deadline_us
+            .min(running.started + ATTEMPT_TIMEOUT_MS * 1000);
+        let is_due = matches!(
+            running.result,
+            Some(Err(TransactError::Failed(Error::Unavailable(_))))
+        ) && !running.unfinished
+            && time.0 > attempt.expires
+            && cx.now.mono_us < until_us;
+        running.request.take_if(|_| is_due)
     }
 
     fn end_transaction(

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use kv_api::change_log::{Cause, ChangeRecord};
 use kv_api::ids::GroupId;
-use kv_api::tables::StreamView;
 use kv_api::time::HlcTimestamp;
 use kv_model::encoding::item;
 use kv_model::encoding::record::Record;
@@ -36,7 +35,8 @@ fn item_in(record: Option<&Bytes>) -> Result<Option<&[u8]>, Error> {
 
 /// Returns whether a change is visible to clients. Changes that leave the item as it was are not.
 pub fn is_visible(change: &ChangeRecord) -> Result<bool, Error> {
-    Ok(item_in(change.old.as_ref())? != item_in(change.new.as_ref())?)
+    let differs = item_in(change.old.as_ref())? != item_in(change.new.as_ref())?;
+    Ok(change.summary.map_or(differs, |it| it.changes_item))
 }
 
 /// Returns a record's `eventID`, which has 32 hex digits. It is the same on every read, and differs
@@ -59,14 +59,18 @@ pub fn write(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let (old, new) = (item_in(change.old.as_ref())?, item_in(change.new.as_ref())?);
-    let name = match (old, new) {
-        (None, _) => "INSERT",
-        (Some(_), Some(_)) => "MODIFY",
-        (Some(_), None) => "REMOVE",
+    let summary = change.summary.map(|it| (it.had_item, it.has_item));
+    let (had_item, has_item) = summary.unwrap_or((old.is_some(), new.is_some()));
+    let name = match (had_item, has_item) {
+        (false, _) => "INSERT",
+        (true, true) => "MODIFY",
+        (true, false) => "REMOVE",
     };
     let shown = found.stream.view;
-    let with_new = matches!(shown, StreamView::NewImage | StreamView::NewAndOldImages);
-    let with_old = matches!(shown, StreamView::OldImage | StreamView::NewAndOldImages);
+    let (with_new, with_old) = (shown.has_new_image(), shown.has_old_image());
+    if with_new && has_item != new.is_some() || with_old && had_item != old.is_some() {
+        return Err(undecodable("it lacks an image"));
+    }
     let (new, old) = (new.filter(|_| with_new), old.filter(|_| with_old));
     let key = keys::key_of_row(&found.table.schema, &change.row).map_err(undecodable)?;
     let size = |image: Option<&[u8]>| image.map_or(Ok(0), item::size).map_err(undecodable);

@@ -9,6 +9,7 @@
 //!
 //! - `options`: RocksDB options and memory budgets.
 //! - `read`: point reads, scans and snapshots.
+//! - `scan` and `gaps`: bound the cost of deleted rows.
 //! - `read_only`: the engine as salvage opens it.
 //! - `progress`: finds reads that are stuck on the disk.
 //! - `row_cache`: the cache for frequently read items.
@@ -18,7 +19,7 @@
 //! - `headroom`: the free space check before writes and flushes.
 //! - `backlog`: how far flushes and compactions are behind.
 //! - `pace`: compaction throttling.
-//! - `reclaim`: frees the space of deleted rows on a full disk.
+//! - `reclaim`: compacts deleted rows that fill the disk or slow down scans.
 //! - `sample`: the choice of split keys.
 //!
 //! Invariants:
@@ -34,6 +35,7 @@
 
 mod backlog;
 mod damage;
+mod gaps;
 mod headroom;
 mod manifest;
 mod options;
@@ -44,6 +46,7 @@ mod read_only;
 mod reclaim;
 mod row_cache;
 mod sample;
+mod scan;
 mod stage;
 
 use std::path::{Path, PathBuf};
@@ -67,10 +70,8 @@ use self::damage::Damage;
 use self::headroom::Headroom;
 pub use self::options::RocksConfig;
 use self::pace::Pace;
-use self::progress::ReadProgress;
-use self::read::{LiveReader, OwnedSnapshot};
+use self::read::{LiveReader, OwnedSnapshot, Reads};
 pub use self::read_only::ReadOnlyEngine;
-use self::reclaim::Deletions;
 use self::row_cache::RowCache;
 use self::stage::{Stage, Staging};
 use super::space::file_system_space;
@@ -151,9 +152,7 @@ pub struct RocksStore {
     db: Arc<Db>,
     all: LiveReader,
     cached: LiveReader,
-    progress: Arc<ReadProgress>,
-    /// Must be invalidated before every change to items in the engine.
-    row_cache: Arc<RowCache>,
+    reads: Arc<Reads>,
     dir: PathBuf,
     staging: Staging,
     options: Options,
@@ -161,7 +160,6 @@ pub struct RocksStore {
     backlog: BacklogMeter,
     pace: Pace,
     damage: Damage,
-    deletions: Deletions,
     base_level_bytes: u64,
     /// Held during an install. A checkpoint taken between its steps would also need the staged
     /// files.
@@ -218,13 +216,17 @@ impl RocksStore {
         let staging = Staging::new(staging.into(), config.staged_file_bytes);
         let headroom = Headroom::new(dir.clone(), config.family_buffer_bytes());
         let db = Arc::new(db);
-        let row_cache = Arc::new(RowCache::new(config.row_cache_bytes()));
-        let progress = Arc::default();
+        let reads = Arc::new(Reads {
+            db: db.clone(),
+            progress: Default::default(),
+            row_cache: RowCache::new(config.row_cache_bytes()),
+            gaps: Default::default(),
+            deletions: Default::default(),
+        });
         let store = RocksStore {
-            all: LiveReader::new(&db, &row_cache, &progress, ReadTier::All),
-            cached: LiveReader::new(&db, &row_cache, &progress, ReadTier::BlockCache),
-            progress,
-            row_cache,
+            all: LiveReader::new(&reads, ReadTier::All),
+            cached: LiveReader::new(&reads, ReadTier::BlockCache),
+            reads,
             db,
             dir,
             staging,
@@ -233,7 +235,6 @@ impl RocksStore {
             backlog: BacklogMeter::new(config.write_buffer_bytes),
             pace,
             damage,
-            deletions: Deletions::default(),
             base_level_bytes: config.base_level_bytes(),
             installing: Mutex::default(),
             ingesting: RwLock::default(),
@@ -385,6 +386,15 @@ impl Reader for RocksStore {
     fn scan(&self, range: &KeyRange, reverse: bool, visitor: &mut Visitor<'_>) -> Result<()> {
         self.all.scan(range, reverse, visitor)
     }
+
+    fn scan_page(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visitor: &mut Visitor<'_>,
+    ) -> Result<Option<Bytes>> {
+        self.all.scan_page(range, reverse, visitor)
+    }
 }
 
 impl Store for RocksStore {
@@ -393,9 +403,9 @@ impl Store for RocksStore {
     }
 
     fn write(&self, batch: &Batch) -> Result<()> {
-        let _guard = self.row_cache.begin_write(batch);
+        let _guard = self.reads.begin_write(batch);
         self.write_batch(self.translate(batch)?)?;
-        self.deletions.note(batch);
+        self.reads.deletions.note(batch);
         Ok(())
     }
 
@@ -403,12 +413,12 @@ impl Store for RocksStore {
         let Some(_shared) = self.ingesting.try_read() else {
             return Ok(false);
         };
-        let _guard = self.row_cache.begin_write(batch);
+        let _guard = self.reads.begin_write(batch);
         match self.write_with(self.translate(batch)?, &options::write_at_once()) {
             // RocksDB returns `Incomplete` for any operation that would have to wait.
             Err(Error::NotCached) => Ok(false),
             written => {
-                self.deletions.note(batch);
+                self.reads.deletions.note(batch);
                 written.map(|()| true)
             }
         }
@@ -431,7 +441,7 @@ impl Store for RocksStore {
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>> {
-        Ok(Box::new(OwnedSnapshot::take(&self.db, &self.progress)))
+        Ok(Box::new(OwnedSnapshot::take(&self.reads)))
     }
 
     fn record_damage(&self, detail: &str) {
@@ -449,7 +459,7 @@ impl Store for RocksStore {
     }
 
     fn sample_reads(&self) -> u64 {
-        self.progress.sample()
+        self.reads.progress.sample()
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<()> {
@@ -467,7 +477,7 @@ impl Store for RocksStore {
     fn install(&self, stage: u64, clear: &[KeyRange], batch: &Batch) -> Result<()> {
         let _exclusive = self.installing.lock();
         self.translate(batch)?; // Reject an invalid batch before the install commits.
-        let _guard = self.row_cache.begin_bulk_write();
+        let _guard = self.reads.begin_bulk_write();
         if let Some(small) = self.staging.take_small(stage, SMALL_INSTALL_BYTES_MAX) {
             let installed = self.write_staged(&small, clear, batch);
             let installed = installed.and_then(|()| self.flush());
@@ -505,7 +515,7 @@ impl Store for RocksStore {
         let Some(small) = self.staging.take_small(stage, SMALL_INSTALL_BYTES_MAX) else {
             return Ok(false);
         };
-        let _guard = self.row_cache.begin_bulk_write();
+        let _guard = self.reads.begin_bulk_write();
         let written = self.write_staged(&small, clear, batch);
         if written.is_err() {
             self.staging.put_back(stage, small);
@@ -520,15 +530,7 @@ impl Store for RocksStore {
     /// Counts only SST files. Unflushed data, at most [`RocksConfig::write_buffer_bytes`], is
     /// ignored.
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64> {
-        let end = upper_bound(range);
-        if *range.start >= *end {
-            return Ok(0);
-        }
-        let sizes = self.db.get_approximate_sizes_cf(
-            family(&self.db, range.column_family),
-            &[Range::new(&range.start, &end)],
-        );
-        Ok(sizes.first().copied().unwrap_or(0))
+        Ok(approximate_bytes(&self.db, range))
     }
 
     fn split_sample(&self, range: &KeyRange, count: usize) -> Result<Vec<Bytes>> {
@@ -538,6 +540,16 @@ impl Store for RocksStore {
     fn space(&self) -> Result<Space> {
         file_system_space(&self.dir)
     }
+}
+
+fn approximate_bytes(db: &Db, range: &KeyRange) -> u64 {
+    let end = upper_bound(range);
+    if *range.start >= *end {
+        return 0;
+    }
+    let family = family(db, range.column_family);
+    let sizes = db.get_approximate_sizes_cf(family, &[Range::new(&range.start, &end)]);
+    sizes.first().copied().unwrap_or(0)
 }
 
 /// Returns a concrete upper bound for RocksDB. For an unbounded range, this is above every key:
@@ -570,13 +582,15 @@ fn full_to_fatal(error: Error) -> Error {
 
 /// Converts a RocksDB error, which is a string whose prefix gives its kind.
 fn store_error(action: &str, error: rocksdb::Error) -> Error {
+    if error.kind() == ErrorKind::Incomplete {
+        return Error::NotCached;
+    }
     let text = format!("{action}: {error}");
     match error.kind() {
         kind if kind == ErrorKind::Corruption || damage::is_bad_sector(&text) => Error::Corrupt {
             place: "engine".into(),
             detail: text,
         },
-        ErrorKind::Incomplete => Error::NotCached,
         _ if text.contains("No space left on device")
             || text.contains("Disk quota exceeded")
             || text.contains("NoSpace") =>

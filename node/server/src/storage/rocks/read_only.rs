@@ -5,7 +5,6 @@ use std::path::Path;
 use bytes::Bytes;
 use kv_core::store::{ColumnFamily, Error, KeyRange, Reader, Result, Visitor};
 
-use super::progress::ReadProgress;
 use super::{
     Db, RocksConfig, families, family, is_bad_table_file, options, read, store_error,
     unfinished_jobs,
@@ -17,7 +16,6 @@ const ATTEMPTS: usize = 5;
 /// The flushed state of an engine at the time at which it was opened.
 pub struct ReadOnlyEngine {
     db: Db,
-    progress: ReadProgress,
     /// The ranges of the installs that have not finished.
     pub unfinished: Vec<KeyRange>,
 }
@@ -62,7 +60,6 @@ impl ReadOnlyEngine {
         let installs = unfinished_jobs(&db)?.into_iter();
         Ok(ReadOnlyEngine {
             unfinished: installs.flat_map(|(_, job)| job.clear).collect(),
-            progress: ReadProgress::default(),
             db,
         })
     }
@@ -82,6 +79,6 @@ impl Reader for ReadOnlyEngine {
         };
         let family = family(&self.db, range.column_family);
         let iterator = self.db.raw_iterator_cf_opt(family, options);
-        read::visit(iterator, reverse, &self.progress, visitor)
+        read::visit(iterator, reverse, None, visitor)
     }
 }

@@ -1,4 +1,4 @@
-//! Frees the space of deleted rows while the disk is nearly full.
+//! Compacts deleted rows while the disk is nearly full, or after they have slowed down a scan.
 //!
 //! A deletion only writes a tombstone. The space returns when compactions have carried it down to
 //! the rows, and they run only after further writes, which a full node rejects. The node therefore
@@ -9,15 +9,20 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use kv_core::store::{Batch, ColumnFamily, KeyRange, Op, Result, Store};
+use kv_core::store::{Batch, ColumnFamily, KeyRange, Op, Result, Store, key_after};
 use parking_lot::Mutex;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
 
+use super::gaps::Keys;
 use super::options::{COMPACTION_BYTES_MAX, FILE_BYTES};
 use super::{RocksStore, family, family_name, store_error, upper_bound};
 
-/// The column families whose size follows the data of clients.
-const SWEPT: [ColumnFamily; 2] = [ColumnFamily::ChangeLog, ColumnFamily::Data];
+/// The column families whose size follows the data of clients. The first has the catch-up logs.
+const SWEPT: [ColumnFamily; 3] = [
+    ColumnFamily::State,
+    ColumnFamily::ChangeLog,
+    ColumnFamily::Data,
+];
 /// Older deleted ranges are left to the sweep.
 const RANGES_MAX: usize = 1024;
 
@@ -28,6 +33,8 @@ pub(super) struct Deletions {
     ranges: Mutex<VecDeque<KeyRange>>,
     /// Whether a sweep has begun since the last deletion.
     is_swept: AtomicBool,
+    /// The items that a scan has asked to compact.
+    wasteful: Mutex<Option<Keys>>,
 }
 
 impl Deletions {
@@ -44,10 +51,24 @@ impl Deletions {
                     &range.column_family
                 }
             };
-            if SWEPT.contains(column_family) && self.is_swept.load(Ordering::Relaxed) {
+            // Single rows of the replicas' state are small, and are deleted all the time.
+            let is_large = *column_family == ColumnFamily::Data || matches!(op, Op::DeleteRange(_));
+            if is_large && self.is_swept.load(Ordering::Relaxed) {
                 self.is_swept.store(false, Ordering::Relaxed);
             }
         }
+    }
+
+    /// Asks for the compaction of items. While another range waits, the request is dropped, and a
+    /// later scan repeats it.
+    pub fn on_waste(&self, keys: Keys) {
+        let mut waiting = self.wasteful.lock();
+        *waiting = match waiting.take() {
+            Some(old) if old.start <= keys.end && keys.start <= old.end => {
+                Some(old.start.min(keys.start)..old.end.max(keys.end))
+            }
+            old => old.or(Some(keys)),
+        };
     }
 
     fn push(&self, range: KeyRange) {
@@ -79,22 +100,45 @@ impl RocksStore {
     /// Fails if the engine cannot be flushed or measured.
     pub fn reclaim(&self) -> Result<bool> {
         let is_compacting = self.damage.detail().is_none();
-        let Some(range) = self.deletions.pop().filter(|_| is_compacting) else {
+        let Some(range) = self.reads.deletions.pop().filter(|_| is_compacting) else {
             return Ok(false);
         };
+        self.compact_part(range, |rest| self.reads.deletions.push(rest))
+    }
+
+    /// Compacts one part of the items that have slowed down a scan, if there are any.
+    ///
+    /// # Errors
+    /// Those of [`Self::reclaim`].
+    pub fn compact_waste(&self) -> Result<()> {
+        let deletions = &self.reads.deletions;
+        let keys = deletions.wasteful.lock().take();
+        if let Some(Keys { start, end }) = keys.filter(|_| self.damage.detail().is_none()) {
+            let range = KeyRange {
+                column_family: ColumnFamily::Data,
+                start,
+                end,
+            };
+            self.compact_part(range, |rest| deletions.on_waste(rest.start..rest.end))?;
+        }
+        Ok(())
+    }
+
+    /// Compacts the first part of `range`, and puts back the rest. Returns false if there is no
+    /// room for that.
+    fn compact_part(&self, range: KeyRange, put_back: impl FnOnce(KeyRange)) -> Result<bool> {
         let files = match self.files_if_room(range.column_family) {
             Ok(Some(files)) => files,
             other => {
-                self.deletions.push(range);
+                put_back(range);
                 return other.map(|_| false);
             }
         };
         let mut end = upper_bound(&range);
         if let Some(last) = last_key_of_part(files, &range.start, &end, self.base_level_bytes) {
             // The rest goes back first, so that later deletions do not wait for a sweep.
-            let start = [&last[..], &[0]].concat().into();
-            self.deletions.push(KeyRange {
-                start,
+            put_back(KeyRange {
+                start: key_after(&last),
                 ..range.clone()
             });
             end = last.into();

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use kv_core::store::{KeyRange, Reader, Result};
 
 use super::RocksStore;
-use super::read::bounds;
 
 /// Ranges up to this size are scanned.
 const READ_BYTES_MAX: u64 = 4 << 20;
@@ -37,7 +36,7 @@ pub fn split_sample(store: &RocksStore, range: &KeyRange, count: usize) -> Resul
 
 /// Scans twice: once for the total size and once for the split keys.
 fn split_by_scanning(store: &RocksStore, range: &KeyRange, count: usize) -> Result<Vec<Bytes>> {
-    let snapshot = super::read::OwnedSnapshot::take(&store.db, &store.progress);
+    let snapshot = super::read::OwnedSnapshot::take(&store.reads);
     let mut total = 0;
     snapshot.scan(range, false, &mut |key, value| {
         total += (key.len() + value.len()) as u64;
@@ -105,14 +104,8 @@ fn bisect(
 
 /// Returns the first key of a range, or the last key if `last` is set.
 fn boundary_key(store: &RocksStore, range: &KeyRange, last: bool) -> Result<Option<Bytes>> {
-    let Some(options) = bounds(range) else {
-        return Ok(None);
-    };
     let mut found = None;
-    let iterator = store
-        .db
-        .raw_iterator_cf_opt(super::family(&store.db, range.column_family), options);
-    super::read::visit(iterator, last, &store.progress, &mut |key, _| {
+    store.scan(range, last, &mut |key, _| {
         found = Some(Bytes::copy_from_slice(key));
         false
     })?;
@@ -121,7 +114,7 @@ fn boundary_key(store: &RocksStore, range: &KeyRange, last: bool) -> Result<Opti
 
 /// Returns the midpoint of two keys, reading the 16 bytes after their common prefix as numbers.
 /// Returns `None` if those numbers are adjacent.
-fn middle(low: &[u8], high: &[u8]) -> Option<Bytes> {
+pub fn middle(low: &[u8], high: &[u8]) -> Option<Bytes> {
     let shared = low.iter().zip(high).take_while(|(a, b)| a == b).count();
     let number = |key: &[u8]| {
         let mut digits = [0; 16];

@@ -610,3 +610,100 @@ fn unreadable_damage_file_fails_the_open() {
     let opened = RocksStore::open(engine, dir.path().join("staging"), &SMALL);
     assert!(matches!(opened, Err(Error::Failed(_))));
 }
+
+fn numbered(number: usize) -> Bytes {
+    format!("{}{number:06}", "a long prefix ".repeat(3)).into()
+}
+
+/// Returns the live rows of `range`, and the number of pages that it took.
+fn live_rows(
+    reader: &dyn Reader,
+    mut range: KeyRange,
+    reverse: bool,
+) -> Result<(Vec<Bytes>, usize)> {
+    let (mut rows, mut pages) = (Vec::new(), 1);
+    while let Some(last) = reader.scan_page(&range, reverse, &mut |key, value| {
+        rows.extend((!gaps::is_tombstone(value)).then(|| Bytes::copy_from_slice(key)));
+        true
+    })? {
+        pages += 1;
+        if reverse {
+            range.end = last;
+        } else {
+            range.start = kv_core::store::key_after(&last);
+        }
+    }
+    rows.sort();
+    Ok((rows, pages))
+}
+
+#[test]
+fn pages_cross_deleted_rows_in_bounded_steps_and_only_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, mut random) = (open(dir.path()), Choices::new(7));
+    let words = (0..5000).map(|_| random.draw());
+    let value: Bytes = words.flat_map(u64::to_le_bytes).collect();
+    let (mut puts, mut deletes) = (Batch::default(), Batch::default());
+    for n in 0..1200 {
+        puts.put(ColumnFamily::Data, numbered(n), value.clone());
+        if n != 600 {
+            deletes.delete(ColumnFamily::Data, numbered(n));
+        }
+    }
+    store.write(&puts).unwrap();
+    store.flush().unwrap();
+    store.write(&deletes).unwrap();
+    let all = everything(ColumnFamily::Data);
+    for reverse in [false, true] {
+        drop(store.reads.begin_bulk_write());
+        let (rows, pages) = live_rows(&store, all.clone(), reverse).unwrap();
+        assert!(
+            rows == [numbered(600)] && (3..10).contains(&pages),
+            "{pages}"
+        );
+        assert_eq!(live_rows(&store, all.clone(), reverse).unwrap(), (rows, 1));
+    }
+    for _ in 0..3 {
+        store.compact_waste().unwrap();
+    }
+    assert!(store.approximate_bytes(&all).unwrap() < 12 << 20);
+}
+
+#[test]
+fn pages_find_every_live_row_despite_gaps() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, mut random) = (open(dir.path()), Choices::new(7));
+    let mut below = |n: usize| random.below(n as u64) as usize;
+    let (mut tombstone, mut live) = (Vec::new(), std::collections::BTreeSet::new());
+    let mut record = kv_model::encoding::record::Record::new(1, &[]);
+    record.tombstone = true;
+    record.encode_into(&mut tombstone);
+    for _ in 0..600 {
+        let (mut batch, first) = (Batch::default(), below(600));
+        for key in (first..first + below(120)).map(numbered) {
+            live.remove(&key);
+            match first % 2 {
+                0 => batch.delete(ColumnFamily::Data, key),
+                _ => batch.put(ColumnFamily::Data, key, tombstone.clone()),
+            }
+        }
+        for _ in 0..below(2) * below(3) * below(12) {
+            let key = numbered(below(700));
+            live.insert(key.clone());
+            batch.put(ColumnFamily::Data, key, "live");
+        }
+        store.write(&batch).unwrap();
+        let (start, end) = (numbered(below(300)), numbered(300 + below(400)));
+        let expected: Vec<Bytes> = live.range(start.clone()..end.clone()).cloned().collect();
+        let range = KeyRange {
+            start,
+            end,
+            ..everything(ColumnFamily::Data)
+        };
+        let reverse = below(2) == 0;
+        let found = live_rows(store.cached(), range.clone(), reverse)
+            .or_else(|_| live_rows(&store, range, reverse));
+        assert_eq!(found.unwrap().0, expected);
+    }
+    assert!(store.reads.gaps.has_any(&(numbered(0)..numbered(700))));
+}
