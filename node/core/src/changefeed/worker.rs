@@ -410,9 +410,11 @@ fn changefeed_bytes_max(config: &Config) -> usize {
 mod tests {
     use super::*;
     use crate::api::{Row, RowsResponse};
+    use crate::changefeed::expiry_times::ExpiryTimes;
     use crate::changefeed::fixtures::{GROUP, consumer, define_table, leader};
     use crate::meta::fixtures::attribute;
     use crate::meta::records::{Index, Table};
+    use crate::partition::command::ReplicaState;
     use crate::partition::consumers::ConsumerKind;
     use crate::reactor::Reactor;
     use crate::reactor::fixtures::is_damaged;
@@ -494,7 +496,12 @@ mod tests {
             job,
         };
         let (term, _) = cx.replicas.leading(GROUP).unwrap();
-        worker.tasks.task(id, term, Progress::default);
+        let state = ReplicaState {
+            end: vec![0xff].into(),
+            ..Default::default()
+        };
+        let times = ExpiryTimes::new(&state, Default::default());
+        worker.tasks.task(id, term, Progress::default).expiry_times = Some(Box::new(times));
         worker.tasks.reads.insert(u64::MAX, (id, Charge::default()));
         let read = RowsResponse {
             next_expiry_s: None,

@@ -625,9 +625,9 @@ mod tests {
     }
 
     #[test]
-    fn limit_applies_to_moves_but_not_lagging_replicas() {
+    fn limit_applies_unless_the_group_needs_the_voter() {
         let limit = 64 << 10;
-        for (learner, waits) in [(7, true), (8, false)] {
+        for (learner, is_stopped, waits) in [(7, true, true), (8, false, true), (8, true, false)] {
             let mut senders = Senders::default();
             let mut out = Vec::new();
             senders.throttle(limit, now(0), &mut out);
@@ -637,6 +637,7 @@ mod tests {
             };
             assert!(senders.begin(message(), NodeId(2), &state, 1, now(0), &mut out));
             let transfer = *senders.sending.keys().next().unwrap();
+            senders.exempt_needed_voters(|_| is_stopped);
             let pairs = |n| {
                 vec![(
                     ColumnFamily::Data,
@@ -658,7 +659,7 @@ mod tests {
             assert!(!wants(&mut out), "{} bytes are not due yet", 100_000);
             senders.throttle(limit, now(2_000_000), &mut out);
             assert_eq!(wants(&mut out), waits);
-            let moved = if waits { 100_001 } else { 0 };
+            let moved = if learner == message().to { 100_001 } else { 0 };
             assert_eq!(senders.moved_bytes(GroupId(3)), (moved, moved));
         }
     }
