@@ -9,7 +9,7 @@ import time
 
 from harness import cache
 from harness.disk import Disk
-from harness.faults import READS, SYNCS, Faults
+from harness.faults import CLOUD, READS, SYNCS, Faults
 from harness.process import is_alive
 from harness.regions import World
 from harness.shim import Clocks
@@ -34,8 +34,8 @@ def endpoint_name(region, name):
 class Deployment:
     """Create it inside the namespace. `threads` replaces the reactors per node of both regions."""
 
-    def __init__(self, root, namespace, threads=None):
-        self.root, self.namespace, self.threads = root, namespace, threads
+    def __init__(self, root, namespace, threads=None, cloud_volume=False):
+        self.root, self.namespace, self.threads, self.cloud_volume = root, namespace, threads, cloud_volume
         self.faults, self.clocks, self.region_disks, self.regions, self.size = {}, {}, {}, {}, NODES
 
     def start(self):
@@ -61,6 +61,8 @@ class Deployment:
         region.set_threads(self.threads or THREADS[len(self.regions)])
         self.regions[region.name] = region
         self.faults[region.name] = Faults(region, self.namespace, network=len(self.regions))
+        if self.cloud_volume:
+            self.faults[region.name].set_volumes(CLOUD)
         self.clocks[region.name] = Clocks(region.root, region.node_binary)
         region.node_binary = self.clocks[region.name].node
         self.region_disks[region.name] = Disk(region.dir, region.root / "region.ext4", REGION_MEBIBYTES)

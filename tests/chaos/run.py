@@ -212,6 +212,7 @@ def parse_options():
     parser.add_argument("--duration", type=parse_duration, default="10m", help="time of the faults and their pauses [default: 10m]")
     parser.add_argument("--fault", action="append", choices=KINDS, metavar="KIND", help="inject only this kind of fault; repeatable [default: all kinds]")
     parser.add_argument("--threads", type=int, help="reactors per node [default: 3 in one region and 2 in the other]")
+    parser.add_argument("--cloud-volume", action="store_true", help="give each node a volume with 1 ms per read, 2 ms per sync and 125 MB per second")
     parser.add_argument("--clients", type=int, default=2, help="clients per node and proxy [default: 2]")
     parser.add_argument("--output", type=Path, help="new directory for the results [default: below ~/.cache/ringkv/chaos]")
     parser.add_argument("--plot-python", default=sys.executable, help=argparse.SUPPRESS)
@@ -224,7 +225,7 @@ def main():
     options = parse_options()
     if os.geteuid() != 0:
         sys.exit("A chaos run mounts file systems and creates a network namespace. Run it as root.")
-    if options.fault:
+    if options.fault or options.cloud_volume:
         print(f"To repeat these faults, add --seed={options.seed}", flush=True)
     else:
         print(f"To repeat these faults: make chaos SEED={options.seed} DURATION={options.duration}s", flush=True)
@@ -235,7 +236,7 @@ def main():
     options.output.mkdir(parents=True)
     work = Path(tempfile.mkdtemp(prefix="work-", dir=options.output))
     with Namespace().entered() as namespace:
-        run = Run(options, Deployment(work, namespace, options.threads))
+        run = Run(options, Deployment(work, namespace, options.threads, options.cloud_volume))
         try:
             run.execute()
         except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 - reported in the summary

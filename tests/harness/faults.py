@@ -23,8 +23,11 @@ from .process import STARTED
 
 #: The offsets of the entries in a node's fault file. See `faulty_disk.c`.
 SYNCS, READS, COMPACTIONS, BAD_INODE, BAD_OFFSET = 0, 16, 32, 48, 56
+VOLUME_MODE, VOLUME_READS, READ_BYTES, WRITTEN_BYTES = 64, 72, 80, 88
 NUMBER = struct.Struct("q")
 STALLED, FAILING = -1, -2
+#: The modes of a volume. Both count its traffic, and `CLOUD` also models a cloud volume.
+FAST, CLOUD = 1, 2
 
 
 class Faults:
@@ -37,6 +40,8 @@ class Faults:
         self.cluster, self.namespace, self.network = cluster, namespace, network
         self.folder = cluster.root / "faults"
         (self.folder / "disks").mkdir(parents=True)
+        # Each node starts with a copy of this fault file.
+        (self.folder / "disks/default").touch()
         self.frozen, self.starvers, self.broken_files, self.healed = set(), [], [], threading.Event()
         disk = shim.build(self.folder, "disk", shim.FAULTY_DISK)
         source = shim.build(self.folder, "source", shim.SOURCE_ADDRESS)
@@ -47,11 +52,24 @@ name=${{directory##*/}}
 case $name in {CACHE}-*) kind=2 ;; *) kind=1 ;; esac
 export SOURCE_ADDRESS=127.{network}.$kind.${{name##*-}}
 export FAULT_FILE={self.folder}/disks/$name FAULT_DIRECTORY=$directory/data
+[ -e $FAULT_FILE ] || cp {self.folder}/disks/default $FAULT_FILE
 export LD_PRELOAD={disk}:{source}${{LD_PRELOAD:+:$LD_PRELOAD}}"""
         cluster.node_binary = shim.wrapper(self.folder, "kv-node", setup)
         STARTED.append(self)
 
     # Disks
+
+    def set_volumes(self, mode):
+        """Makes the volumes of all present and future nodes `FAST` or `CLOUD`. `heal` keeps it."""
+        for path in (self.folder / "disks").iterdir():
+            self._set(path.name, VOLUME_MODE, mode)
+
+    def volume_total(self, counter):
+        """Returns the `VOLUME_READS`, `READ_BYTES` or `WRITTEN_BYTES` of all nodes together."""
+        return sum(self._get(path.name, counter) for path in (self.folder / "disks").iterdir())
+
+    def slow_reads(self, name, milliseconds):
+        self._set(name, READS, milliseconds)
 
     def slow_syncs(self, name, milliseconds):
         """Delays each `fsync` and `fdatasync` in the node's data directory."""
@@ -79,10 +97,13 @@ export LD_PRELOAD={disk}:{source}${{LD_PRELOAD:+:$LD_PRELOAD}}"""
 
     def affected_calls(self, name, kind):
         """Returns how many `SYNCS`, `READS` or `COMPACTIONS` of a node have been delayed."""
+        return self._get(name, kind + NUMBER.size)
+
+    def _get(self, name, at):
         path = self.folder / "disks" / name
         # A node that is just starting has not created or extended its file yet.
         content = path.read_bytes() if path.exists() else b""
-        return NUMBER.unpack_from(content.ljust(6 * NUMBER.size, b"\0"), kind + NUMBER.size)[0]
+        return NUMBER.unpack_from(content.ljust(at + NUMBER.size, b"\0"), at)[0]
 
     def _set(self, name, at, number):
         # The file must not be replaced or truncated, because the node has mapped it.
