@@ -200,6 +200,7 @@ PARTS = {
     "access": [BUILD_PROGRAMS, pytest("access", "e2e", "access")],
     "cache": [BUILD_PROGRAMS, pytest("cache", "e2e", "cache")],
     "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
+    "large-data": [BUILD_PROGRAMS, pytest("large-data", "e2e", "large-data")],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "leaderless": [BUILD_PROGRAMS, pytest("leaderless", "e2e", "leaderless")],
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
