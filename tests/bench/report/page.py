@@ -22,6 +22,7 @@ SECTIONS = {
     "Vector search": ["vectors"],
     "YCSB": ["ycsb", "consistency"],
     "More data than memory": ["large", "volume"],
+    "On a cloud volume": ["cloud"],
     "How cost grows": ["nodes", "partitions", "messages"],
     "The cache tier": ["cache", "writeback"],
 }

@@ -11,7 +11,7 @@
 //! - [`load`]: closed and open loops, with 64 connections by default.
 //! - [`proxy`]: a slow link between regions.
 //! - [`report`]: prints and saves the results, and whether they meet the targets.
-//! - [`slow_disk`]: adds a delay to the syncs of servers.
+//! - [`slow_disk`]: adds a delay to the syncs of servers, or models a cloud volume.
 
 mod cases;
 mod cgroup;
@@ -84,6 +84,8 @@ enum Part {
     Large,
     /// Writes, the restart after kill -9, and reads of one node with 20 GiB. Needs root.
     Volume,
+    /// Requests and background work on a modelled cloud volume. Needs root.
+    Cloud,
     /// The cost of requests and of rebalancing with 3, 6 and 9 nodes.
     Nodes,
     /// The same with three nodes, from 10 partitions to the most that the machine sustains.
@@ -161,6 +163,16 @@ pub struct Setup {
     /// The size of the data on the node of `volume`, in MiB.
     #[arg(long, default_value_t = 20 * 1024)]
     volume_mib: u64,
+    /// The measurements that `cloud` runs [default: all].
+    #[arg(long, value_delimiter = ',')]
+    cloud_rows: Vec<cases::cloud::Row>,
+    /// The size of the data sets of `cloud`, in percent. Its targets are for the default.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
+    cloud_percent: u64,
+    /// The number of nodes on which `cloud` runs YCSB. Each stores all data, so three nodes take
+    /// three times as long to load.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=3))]
+    cloud_nodes: u64,
     /// The directory that contains kv-node, kv-operator and sim.
     #[arg(long)]
     bin: PathBuf,
@@ -239,6 +251,7 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
         Part::Vectors => cases::vectors::run(setup, report).await,
         Part::Large => cases::large::run(setup, report).await,
         Part::Volume => cases::volume::run(setup, report).await,
+        Part::Cloud => cases::cloud::run(setup, report).await,
         Part::Nodes => cases::growth::by_nodes(setup, report).await,
         Part::Partitions => cases::growth::by_partitions(setup, report).await,
         Part::Messages => cases::messages::run(setup, report),

@@ -1,6 +1,8 @@
-//! Adds a delay to each sync of the nodes, which models a cloud volume. It preloads the library
+//! Adds a delay to each sync of the nodes, or models a whole cloud volume. It preloads the library
 //! with which the process tests inject slow disks.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -76,5 +78,61 @@ impl SlowDisk {
             "no sync was delayed, so the results would be those of a fast disk"
         );
         Ok(())
+    }
+}
+
+/// A modelled cloud volume for each node that runs [`CloudVolumes::script`].
+#[derive(Debug)]
+pub struct CloudVolumes {
+    library: PathBuf,
+    /// Holds the fault file of each node.
+    dir: PathBuf,
+}
+
+/// The counters of a volume, with their offsets in the fault file.
+#[derive(Clone, Copy, Debug)]
+pub enum Counter {
+    Reads = 72,
+    ReadBytes = 80,
+    WrittenBytes = 88,
+}
+
+impl CloudVolumes {
+    const MODE_OFFSET: u64 = 64;
+
+    pub fn new(setup: &Setup) -> anyhow::Result<CloudVolumes> {
+        Ok(CloudVolumes {
+            library: SlowDisk::new(setup)?.library,
+            dir: setup.dir("volumes")?.canonicalize()?,
+        })
+    }
+
+    /// Returns the shell command that loads the model. It must run in the node's directory.
+    pub fn script(&self) -> String {
+        format!(
+            r#"export LD_PRELOAD='{}' FAULT_FILE='{}'/"${{PWD##*/}}" FAULT_DIRECTORY="$(pwd -P)/data""#,
+            self.library.display(),
+            self.dir.display()
+        )
+    }
+
+    /// Switches the delays of the started nodes on or off. The first call starts the counters.
+    pub fn set_slow(&self, is_slow: bool) -> anyhow::Result<()> {
+        let mode = 1 + i64::from(is_slow);
+        for entry in self.dir.read_dir()? {
+            let file = File::options().write(true).open(entry?.path())?;
+            file.write_all_at(&mode.to_ne_bytes(), Self::MODE_OFFSET)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the sum of a counter over all nodes.
+    pub fn total(&self, counter: Counter) -> anyhow::Result<f64> {
+        let (mut total, mut bytes) = (0, [0; 8]);
+        for entry in self.dir.read_dir()? {
+            File::open(entry?.path())?.read_exact_at(&mut bytes, counter as u64)?;
+            total += u64::from_ne_bytes(bytes);
+        }
+        Ok(total as f64)
     }
 }

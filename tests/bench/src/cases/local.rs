@@ -138,7 +138,7 @@ impl Local {
         self.store_secret(name, secret_of(values).as_bytes())
     }
 
-    /// Returns the value of a counter metric on each node that responds, by node name.
+    /// Returns the sum of a counter metric over its labels on each node that responds, by name.
     pub fn counters(&self, counter: &str) -> anyhow::Result<BTreeMap<String, u64>> {
         let mut found = BTreeMap::new();
         for entry in std::fs::read_dir(self.dir.join("nodes"))? {
@@ -148,11 +148,11 @@ impl Local {
                 serde_json::from_slice(&output.unwrap_or_default()).unwrap_or_default();
             let address = config["listen"]["metrics"].as_str().unwrap_or_default();
             // A node that is starting or stopping serves no metrics.
-            if let Ok(text) = metrics(address)
-                && let Some(value) = text.lines().find_map(|line| line.strip_prefix(counter))
-            {
+            let text = metrics(address).unwrap_or_default();
+            for sample in text.lines().filter_map(|line| line.strip_prefix(counter)) {
                 let name = entry.file_name().to_string_lossy().into_owned();
-                found.insert(name, value.trim().parse().context("a counter")?);
+                let (_, value) = sample.rsplit_once(' ').unwrap_or(("", sample));
+                *found.entry(name).or_insert(0) += value.parse::<u64>().context("a counter")?;
             }
         }
         Ok(found)

@@ -3,7 +3,7 @@
 //! - One node: [`get`], [`put`] and [`query`].
 //! - Requests to a cluster: [`cluster`], [`counters`], [`returned`], [`batch`], [`scan`] and
 //!   [`vectors`].
-//! - Mixed workloads: [`ycsb`], [`large`] and [`volume`].
+//! - Mixed workloads: [`ycsb`], [`large`], [`volume`] and [`cloud`].
 //! - Larger clusters: [`growth`] and [`messages`].
 //! - Global tables: [`regions`].
 //! - Leaderless tables: [`leaderless`].
@@ -15,6 +15,7 @@
 pub mod backup;
 pub mod batch;
 pub mod cache;
+pub mod cloud;
 pub mod cluster;
 pub mod counters;
 pub mod foreground;

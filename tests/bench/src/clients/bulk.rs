@@ -30,17 +30,24 @@ impl<F: Fn(u64) -> String + Send + Sync + 'static> Connection for Loader<F> {
         }
         let put = |n| format!(r#"{{"PutRequest":{{"Item":{}}}}}"#, (self.item)(n));
         let puts: Vec<String> = (n * BATCH..(n + 1) * BATCH).map(put).collect();
-        let mut body = format!(r#"{{"RequestItems":{{"{TABLE}":[{}]}}}}"#, puts.join(","));
+        self.link.write_batch(&puts).await
+    }
+}
+
+impl Link {
+    /// Sends these write requests for [`TABLE`] as a batch, and repeats the unprocessed ones.
+    pub async fn write_batch(&mut self, writes: &[String]) -> anyhow::Result<()> {
+        let mut body = format!(r#"{{"RequestItems":{{"{TABLE}":[{}]}}}}"#, writes.join(","));
         let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let response = self.link.call_with_retries("BatchWriteItem", body).await?;
+            let response = self.call_with_retries("BatchWriteItem", body).await?;
             let response: Value = serde_json::from_slice(&response)?;
             let left = response["UnprocessedItems"].as_object();
             let left = left.context("the response lacks UnprocessedItems")?;
             if left.is_empty() {
                 return Ok(());
             }
-            ensure!(Instant::now() < deadline, "batch {n} stays unprocessed");
+            ensure!(Instant::now() < deadline, "a batch stays unprocessed");
             count_throttled();
             body = json!({"RequestItems": left}).to_string();
             sleep(RETRY_PAUSE).await;
