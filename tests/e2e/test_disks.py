@@ -93,7 +93,7 @@ def test_deleting_data_frees_a_full_volume(tmp_path, root, deleted):
         else:
             for n in range(200):
                 client.delete_item(TableName="old", Key={"id": {"S": f"k{n}"}})
-        eventually("writes are accepted again", lambda: not write(TABLE, "more"), 60, every=0.5)
+        eventually(lambda: f"writes are accepted again, with {disk.free_bytes()} bytes free", lambda: not write(TABLE, "more"), 60, every=0.5)
     finally:
         stop_all(disk)
 

@@ -36,7 +36,7 @@ MB = 1_000_000
 #: Such a node has a block cache of 32 MiB, and keeps 64 MiB of Raft logs in memory.
 MEMORY = 512 << 20
 BEYOND_LOGS_MB = 100
-RECEIVED, SNAPSHOTS = "ringkv_peer_received_bytes_total", "ringkv_raft_snapshots_installed_total"
+RECEIVED = "ringkv_peer_received_bytes_total"
 KEYS_ONLY = {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"}}
 NEXT_MONTH = {"N": str(int(time.time()) + 30 * 86400)}
 QUEUE = {"S": "queue"}
@@ -136,6 +136,11 @@ def head(url, attribute, **options):
     """Returns the numbers in a page with the first item of the queue, or None after a failure."""
     page = call(url, "Query", TableName=TABLE, Limit=1, KeyConditionExpression=f"{attribute} = :q", ExpressionAttributeValues={":q": QUEUE}, **options)
     return page and [int(item["n"]["N"]) for item in page["Items"]]
+
+
+def copies(rides):
+    """Returns the number of snapshots that existing replicas have installed."""
+    return len(find(rides, "snapshot_installed", reason="fell_behind"))
 
 
 def restart(rides):
@@ -291,7 +296,7 @@ def test_a_node_that_returns_receives_only_what_it_has_missed(start, missed_mb, 
             return metric(rides, away, RECEIVED)
         return 0
 
-    received_mb, snapshots = wait_until_quiet(received, at_least=missed_mb * MB) / MB, total(rides, SNAPSHOTS)
+    received_mb, snapshots = wait_until_quiet(received, at_least=missed_mb * MB) / MB, copies(rides)
     log_result(f"received {received_mb:.0f} MB and {snapshots:.0f} snapshots")
     assert received_mb <= 1.5 * missed_mb and snapshots == 0
 
@@ -312,8 +317,8 @@ def test_a_rolling_restart_under_load_copies_no_partition(start, log_result):
     load.stop()
     load.verify()
     wait_until_quiet(lambda: metric(rides, away, RECEIVED), at_least=BEYOND_LOGS_MB * MB)
-    log_result(f"{total(rides, SNAPSHOTS):.0f} snapshots")
-    assert total(rides, SNAPSHOTS) == 0
+    log_result(f"{copies(rides):.0f} snapshots")
+    assert copies(rides) == 0
 
 
 def test_a_keys_only_stream_neither_stores_nor_sends_items(start, log_result):

@@ -73,6 +73,8 @@ def test_partitions_serve_after_restarts_without_a_metadata_quorum(cluster):
     voters, others = start_with_tables(rides)
     down, running = voters[:2], [voters[2], *others]
     kill(rides, down)
+    # A leader that has lost its majority serves reads until its lease ends.
+    time.sleep(1)
     before = {table: readable(rides.client(running[0]), table, ITEMS) for table in (TABLE, LEADERLESS)}
     assert all(before.values())
     for name in running:

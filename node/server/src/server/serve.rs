@@ -115,13 +115,17 @@ impl Parts {
                 frontends.probe_pages(move || metrics.text(), move || why_not_ready(&control));
             tokio::spawn(kv_probes::serve(listener, pages))
         });
-        let monitor_task = tokio::spawn(monitor(
+        let space_checks = monitor_space(control.clone(), mailboxes.clone());
+        let other_checks = monitor(
             control.clone(),
             transport.clone(),
             mailboxes.clone(),
             node_metrics,
             clock,
-        ));
+        );
+        let monitor_task = tokio::spawn(async {
+            tokio::join!(space_checks, other_checks);
+        });
         wait_until_ready(&control, transport.is_some()).await;
         Ok(Node {
             runtime: self.runtime,
@@ -280,7 +284,33 @@ async fn wait_until_ready(control: &NodeControl, clustered: bool) {
     let _ = tokio::time::timeout(Duration::from_secs(5), recovered).await;
 }
 
-/// Periodically checks free space and the clock offset, copies the core's counters into the
+/// Checks the free space in every tick. Within a second, clients could use most of the reserve,
+/// which the compactions need that free the space of deleted data.
+async fn monitor_space(control: Arc<NodeControl>, mailboxes: Arc<Mailboxes>) {
+    let (mut size, mut volume_bytes) = (VolumeSize::default(), 0);
+    loop {
+        if let Ok(space) = control.space.space() {
+            if std::mem::replace(&mut volume_bytes, space.total) != space.total {
+                mailboxes.set_volume_bytes(volume_bytes);
+            }
+            let [growth, repair] = control.space.usable_bytes(space);
+            mailboxes.admission.volume.set_free_bytes(growth, repair);
+            if size.has_grown(space.total) {
+                mailboxes.disk_grew();
+            }
+        }
+        match control.space.check() {
+            Ok(mode) => apply_write_mode(&mailboxes, mode),
+            Err(error) => {
+                tracing::warn!(%error, "cannot measure free disk space");
+                tokio::time::sleep(MONITOR_INTERVAL).await;
+            }
+        }
+        tokio::time::sleep(Duration::from_micros(kv_core::time::TICK_US)).await;
+    }
+}
+
+/// Periodically checks the clock offset, copies the core's counters into the
 /// metrics, exchanges hints with gossip, and disconnects peers that have been removed.
 async fn monitor(
     control: Arc<NodeControl>,
@@ -290,29 +320,7 @@ async fn monitor(
     clock: Arc<kv_dynamo::WallClock>,
 ) {
     let mut counts = Vec::new();
-    let mut size = VolumeSize::default();
-    let mut volume_bytes = 0;
     loop {
-        let space = control.space.space();
-        if let Some(space) = space
-            .as_ref()
-            .ok()
-            .filter(|space| space.total != volume_bytes)
-        {
-            volume_bytes = space.total;
-            mailboxes.set_volume_bytes(volume_bytes);
-        }
-        if let Ok(space) = space {
-            let [growth, repair] = control.space.usable_bytes(space);
-            mailboxes.admission.volume.set_free_bytes(growth, repair);
-        }
-        if space.is_ok_and(|space| size.has_grown(space.total)) {
-            mailboxes.disk_grew();
-        }
-        match control.space.check() {
-            Ok(mode) => apply_write_mode(&mailboxes, mode),
-            Err(error) => tracing::warn!(%error, "cannot measure free disk space"),
-        }
         let found = mailboxes
             .inspect(|it| (*it.counts(), it.replica_counts(), it.memory()))
             .await;

@@ -128,7 +128,7 @@ impl SpaceMonitor {
     }
 
     /// Measures the free space, releases or allocates the ballast, and returns the new mode. Call
-    /// this about once per second, and after any [`Error::Full`](kv_core::store::Error::Full).
+    /// this in every tick, and after any [`Error::Full`](kv_core::store::Error::Full).
     pub fn check(&self) -> Result<WriteMode> {
         let mut state = self.state.lock();
         let space = self.space()?;

@@ -134,9 +134,13 @@ pub fn cache(config: &RocksConfig) -> Cache {
 
 /// Returns the options for the database and all column families.
 pub fn database(config: &RocksConfig, cache: &Cache) -> Result<Options, rocksdb::Error> {
-    // Closing must not flush. Only `Store::flush` decides what is durable, even on an error path.
-    let mut options =
-        Options::default().get_options_from_string("avoid_flush_during_shutdown=true")?;
+    let without_setters = [
+        // Only `Store::flush` decides what is durable, even on an error path.
+        "avoid_flush_during_shutdown=true",
+        // Each scan releases a snapshot, which would rewrite new files of the last level at once.
+        "bottommost_file_compaction_delay=3600",
+    ];
+    let mut options = Options::default().get_options_from_string(without_setters.join(";"))?;
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_atomic_flush(true);
