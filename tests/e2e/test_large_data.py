@@ -221,7 +221,10 @@ def test_polling_a_drained_collection_becomes_cheap_and_causes_no_election(start
     def poll():
         return head(url, "id", ScanIndexForward=direction == "forward", ConsistentRead=True)
 
-    assert eventually("the first poll succeeds", poll) == [last]
+    # Only one of the clients may cross the deleted items. A compaction may read them again.
+    before = faults.volume_total(READ_BYTES)
+    assert in_parallel(lambda _: eventually("the first poll succeeds", poll), range(64), 64) == [[last]] * 64
+    log_result(f"the first 64 polls read {(first_mb := (faults.volume_total(READ_BYTES) - before) // MB)} MB")
     # The first poll may have started a compaction.
     wait_until_quiet(lambda: faults.volume_total(READ_BYTES))
     for _ in range(5):
@@ -232,7 +235,7 @@ def test_polling_a_drained_collection_becomes_cheap_and_causes_no_election(start
     log_result(f"later polls read {read} bytes; {elections} elections after timeouts; {len(unhealthy)} reports of an unhealthy node")
     put(url, [1000], id=QUEUE)
     assert poll() == [1000]
-    assert max(read) < MB and not elections and not unhealthy
+    assert first_mb < 700 and max(read) < MB and not elections and not unhealthy
 
 
 def test_the_head_of_a_queue_in_a_global_index_stays_cheap_and_correct(start, log_result):

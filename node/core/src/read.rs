@@ -877,4 +877,40 @@ mod tests {
             assert!(matches!(read, Err(store::Error::Corrupt { .. })), "{row:?}");
         }
     }
+
+    #[test]
+    fn scan_of_a_sparse_local_index_is_bounded_and_complete() {
+        let (mut rows, item) = (Rows(BTreeMap::new()), record(false, &"v".repeat(10_000)));
+        for number in 0..300 {
+            let key = |index, sort: u128| {
+                let sort = tuple(&[Part::S(&sort.to_string())]);
+                row_key(1, number, &partition_key(&[Part::S("k")]), index, &sort)
+            };
+            let others = (0..number % 20 + 1).flat_map(|sort| [key(0, sort), key(3, sort)]);
+            rows.0.extend(others.map(|key| (key, item.clone())));
+            let own = (0..3).filter(|_| number % 7 == 0);
+            rows.0
+                .extend(own.map(|sort| (key(2, sort), record(false, "e"))));
+        }
+        for limit in [0, 2] {
+            let mut request = Page {
+                index: 2,
+                limit,
+                max_bytes: 100_000,
+                ..Page::default()
+            };
+            let (mut count, mut pages) = (0, 0);
+            loop {
+                let paged = page(&rows, &request).unwrap();
+                (count, pages) = (count + paged.count, pages + 1);
+                let Some(last) = paged.last else { break };
+                assert!(last >= request.start && RowKey::parse(&last).unwrap().index == 2);
+                request.start = key_after(&last);
+            }
+            assert!(
+                count == 3 * 43 && (80..200).contains(&pages),
+                "{count} in {pages}"
+            );
+        }
+    }
 }

@@ -296,6 +296,9 @@ pub struct SnapshotAck {
     pub next: u64,
     #[prost(bool, tag = "4")]
     pub rejected: bool,
+    /// Whether the transfer was rejected because it does not fit on the receiver's volume.
+    #[prost(bool, tag = "9")]
+    pub lacks_space: bool,
 }
 
 /// Any message between nodes other than a Raft message.
@@ -734,6 +737,7 @@ mod tests {
     #[test]
     fn rejects_truncated_and_newer_frames() {
         let ack = SnapshotAck {
+            lacks_space: false,
             group: 1,
             transfer: 2,
             next: 3,

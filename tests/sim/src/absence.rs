@@ -1,6 +1,6 @@
-//! The scenario of an absent node. It misses more than the Raft logs hold in memory, while the other
-//! two split partitions, transfer leaders and restart. It must then catch up without a snapshot.
-//! Half of the items expire, and TTL must delete exactly those.
+//! The scenario of an absent node. It misses more than the Raft logs hold in memory, while the
+//! other two split partitions, transfer leaders and restart. It must then catch up without a
+//! snapshot. Half of the items expire, and TTL must delete exactly those.
 
 use kv_core::api::{Action, Operation};
 use kv_core::meta::wire::{BeginSplit, Change};

@@ -3,8 +3,9 @@
 //!
 //! The partition's tokens are divided into equal *buckets*. A pass reads those that are due.
 //!
-//! Invariant: no item expires before the time of its bucket, unless the current pass has yet to read
-//! or to delete it. A pass clears the times before it reads, and reads and writes only lower them.
+//! Invariant: no item expires before the time of its bucket, unless the current pass has yet to
+//! read or to delete it. A pass clears the times before it reads, and reads and writes only lower
+//! them.
 
 use std::ops::Range;
 

@@ -257,7 +257,8 @@ pub enum Output {
         stage: u64,
         pairs: Vec<(ColumnFamily, Bytes, Bytes)>,
     },
-    /// [`Input::Staged`] follows once all earlier data is staged, so that the disk paces the sender.
+    /// [`Input::Staged`] follows once all earlier data is staged, so that the disk paces the
+    /// sender.
     AwaitStaging(PendingAck),
     /// Discards a staging area.
     Unstage(u64),

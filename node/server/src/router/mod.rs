@@ -584,7 +584,8 @@ impl Database for Router {
                     let message = "the range has too many deleted items to be read in time";
                     return Err(Error::Unavailable(format!("{message}: retry to continue")));
                 }
-                // A local read does not suspend. This lets the server notice that the client has left.
+                // A local read does not suspend. This lets the server notice that the client has
+                // left.
                 tokio::task::yield_now().await;
             }
             if page.reverse {

@@ -19,7 +19,7 @@ use kv_core::read;
 use kv_core::store::{ColumnFamily, Error, KeyRange, Reader, Result, Store, Visitor};
 use kv_model::encoding::key::have_same_token;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{timeout, timeout_at};
 
@@ -215,11 +215,32 @@ impl Reader for ShortScans<'_> {
 #[derive(Debug)]
 pub struct PageMemory {
     /// One permit per MiB.
-    permits: Arc<Semaphore>,
+    permits: Semaphore,
     total_mib: usize,
     /// A thread holds one of these while it decodes a large item, which can take 20 MB.
     decoders: Vec<Mutex<()>>,
     next_decoder: AtomicUsize,
+    /// By a hash of the item collection, or of the table for a scan.
+    crossings: [Crossing; 256],
+    /// Limits the pages that cross deleted rows, so that most of the memory is left to the others.
+    crossers: Semaphore,
+}
+
+/// Lets the pages of a range with many deleted rows take turns. Each then jumps over what the
+/// earlier ones have crossed, instead of reading the same blocks beside them.
+#[derive(Debug, Default)]
+struct Crossing {
+    /// When a page of the range last ended among deleted rows.
+    ended_at: Mutex<Option<Instant>>,
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Crossing {
+    fn is_active(&self) -> bool {
+        self.ended_at
+            .lock()
+            .is_some_and(|at| at.elapsed() < POOL_TIMEOUT)
+    }
 }
 
 impl PageMemory {
@@ -234,7 +255,9 @@ impl PageMemory {
         let total_mib = ((memory / 16) >> 20).clamp(48, 4096) as usize;
         let decoders = (memory >> 29).clamp(1, 64);
         PageMemory {
-            permits: Arc::new(Semaphore::new(total_mib)),
+            permits: Semaphore::new(total_mib),
+            crossings: std::array::from_fn(|_| Crossing::default()),
+            crossers: Semaphore::new(total_mib / Self::PAGE_MIB / 4),
             total_mib,
             decoders: (0..decoders).map(|_| Mutex::new(())).collect(),
             next_decoder: AtomicUsize::new(0),
@@ -242,11 +265,32 @@ impl PageMemory {
     }
 
     /// Waits for the memory to read `page`. Returns `None` at the deadline.
-    pub async fn reserve(&self, page: &Page, deadline: Instant) -> Option<OwnedSemaphorePermit> {
+    pub async fn reserve(&self, page: &Page, deadline: Instant) -> Option<impl Send + use<'_>> {
         let expression_mib = (page.expression_bytes() * Self::EXPRESSION_FACTOR) >> 20;
         let mib = (Self::PAGE_MIB + expression_mib).min(self.total_mib);
-        let permit = self.permits.clone().acquire_many_owned(mib as u32);
-        timeout_at(deadline.into(), permit).await.ok()?.ok()
+        let (crossing, memory) = (self.crossing(page), || {
+            self.permits.acquire_many(mib as u32)
+        });
+        let permits = async {
+            // The deleted rows may be found while this page waits.
+            let permit = memory().await;
+            if !crossing.is_active() {
+                return (None, permit);
+            }
+            drop(permit);
+            let turn = (crossing.turn.lock().await, self.crossers.acquire().await);
+            (Some(turn), memory().await)
+        };
+        timeout_at(deadline.into(), permits).await.ok()
+    }
+
+    fn crossing(&self, page: &Page) -> &Crossing {
+        // The ninth byte of a row's key is the first of its token.
+        let token = page
+            .start
+            .get(8)
+            .filter(|_| have_same_token(&page.start, &page.end));
+        &self.crossings[usize::from(page.table as u8 ^ token.unwrap_or(&0))]
     }
 
     /// Returns the reader for `page`. It may block, so use it only on a thread of its own.
@@ -259,6 +303,7 @@ impl PageMemory {
             store,
             decoder,
             decoding: Cell::new(None),
+            crossing: self.crossing(page),
         }
     }
 }
@@ -266,6 +311,7 @@ impl PageMemory {
 /// A reader that holds a decoder's lock from reading a large row until that row has been visited.
 pub struct PageReader<'a> {
     store: &'a dyn Reader,
+    crossing: &'a Crossing,
     decoder: Option<&'a Mutex<()>>,
     decoding: Cell<Option<MutexGuard<'a, ()>>>,
 }
@@ -298,12 +344,13 @@ impl Reader for PageReader<'_> {
         reverse: bool,
         visit: &mut Visitor<'_>,
     ) -> Result<Option<Bytes>> {
-        self.store.scan_page(range, reverse, &mut |key, row| {
+        let covered = self.store.scan_page(range, reverse, &mut |key, row| {
             self.before_decoding(row);
             let should_continue = visit(key, row);
             self.decoding.set(None);
             should_continue
-        })
+        })?;
+        Ok(covered.inspect(|_| *self.crossing.ended_at.lock() = Some(Instant::now())))
     }
 }
 
@@ -422,5 +469,23 @@ mod tests {
         };
         let scanned = inline.scan(&range, false, &mut |_, _| true);
         assert!(matches!(scanned, Err(Error::NotCached)));
+    }
+
+    #[tokio::test]
+    async fn pages_among_deleted_rows_take_turns_and_leave_the_memory_to_others() {
+        let memory = PageMemory::new(0);
+        let page = |table| Page {
+            table,
+            ..Page::default()
+        };
+        for table in 0..5 {
+            *memory.crossing(&page(table)).ended_at.lock() = Some(Instant::now());
+        }
+        let mut permits = Vec::new();
+        for table in [0, 0, 1, 2, 3, 4, 5, 5] {
+            permits.push(memory.reserve(&page(table), Instant::now()).await);
+        }
+        let waiting: Vec<usize> = (0..8).filter(|at| permits[*at].is_none()).collect();
+        assert_eq!(waiting, [1, 5]);
     }
 }

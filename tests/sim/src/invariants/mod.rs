@@ -115,7 +115,7 @@ pub struct Invariants {
     incremental: incremental_state::IncrementalState,
     same_state: same_state::SameState,
     requests: applied_requests::AppliedRequests,
-    short_logs: change_log_truncation::ShortLogs,
+    pub(crate) short_logs: change_log_truncation::ShortLogs,
     memory: bounded_memory::BoundedMemory,
     versions: epochs_grow::EpochsGrow,
     removed: removed_are_silent::RemovedAreSilent,

@@ -24,6 +24,7 @@ use crate::changefeed::consumer::{ChangeLogConsumer, Job, LedPartition, Plan, Pl
 use crate::changefeed::tasks::{JobKind, Progress, RequestOutcome, TaskId, Tasks};
 use crate::context::Context;
 use crate::context::replicas::Replicas;
+use crate::context::tick_sets::poll_ticks;
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
@@ -200,8 +201,9 @@ pub(in crate::changefeed) fn should_trim_change_log(
     cx: &Context,
     id: GroupId,
 ) -> bool {
-    // The periodic trim also covers consumers that have become idle.
-    let is_due = cx.ticks.is_multiple_of(TRIM_TICKS);
+    // The periodic trim also covers consumers that have become idle. Many idle partitions are
+    // visited in turn, so it must be due for a whole round.
+    let is_due = cx.ticks % TRIM_TICKS < poll_ticks(cx.due.tick_sets.with_consumers.len());
     let Some(gc) = tasks.get_mut(&gc_task_of(id)) else {
         return is_due;
     };

@@ -44,8 +44,8 @@ use crate::wire::codec;
 const PAGE_BYTES: usize = 512 << 10;
 /// A page is resent if it has no response after this long, in µs.
 const RESEND_US: u64 = 1_000_000;
-/// A snapshot whose receiver makes no progress for this long is abandoned, in µs. The time in which it may be
-/// installing its snapshot does not count.
+/// A snapshot whose receiver makes no progress for this long is abandoned, in µs. The time in which
+/// it may be installing its snapshot does not count.
 const STALL_TIMEOUT_US: u64 = 60_000_000;
 /// The maximum number of pages that a reactor has in flight to one node.
 const PAGES_PER_NODE_MAX: usize = 4;
@@ -64,6 +64,8 @@ struct CatchUpLog {
     bytes: u64,
     /// The applied index of the last flush. The Raft log is truncated up to it once it is copied.
     flushed: u64,
+    /// The largest size that the partition has had. The children of a split need the log too.
+    partition_bytes: Option<u64>,
     receivers: BTreeMap<ReplicaId, Receiver>,
 }
 
@@ -80,6 +82,7 @@ impl CatchUpLog {
             },
             bytes: 0,
             flushed: 0,
+            partition_bytes: None,
             receivers: BTreeMap::new(),
         }
     }
@@ -129,9 +132,10 @@ impl CatchUpLog {
     }
 
     /// The size at which the log is dropped. Only the leader knows it, and the followers follow.
-    fn limit_bytes(&self, replica: &Replica, flush_bytes: usize) -> u64 {
+    fn limit_bytes(&mut self, replica: &Replica, flush_bytes: usize) -> u64 {
         let size = replica.metadata().map(|_| 0).or(replica.measured_bytes);
-        size.map_or(u64::MAX, |size| {
+        self.partition_bytes = self.partition_bytes.max(size);
+        size.and(self.partition_bytes).map_or(u64::MAX, |size| {
             if self.has_copy() {
                 2 * size + COPY_SLACK_FACTOR * flush_bytes as u64
             } else {
@@ -409,7 +413,8 @@ impl Snapshots {
         let (logs, now_us) = (&mut self.catch_up_logs, cx.now.mono_us);
         logs.pages.retain(|_, at_us| now_us <= *at_us + RESEND_US);
         let mut groups: Vec<GroupId> = logs.by_group.keys().copied().collect();
-        // The groups take turns, because one whose receiver drops its pages would starve the others.
+        // The groups take turns, because one whose receiver drops its pages would starve the
+        // others.
         let first = cx.ticks as usize % groups.len().max(1);
         groups.rotate_left(first);
         let mut budget = cx.config.tuning.flush_log_bytes / TICK_COPY_DIVISOR;

@@ -55,7 +55,7 @@ impl Snapshots {
             reactor,
             ack,
         };
-        let rejection = reply(SnapshotAck {
+        let mut rejection = reply(SnapshotAck {
             group: chunk.group,
             transfer: chunk.transfer,
             rejected: true,
@@ -83,7 +83,10 @@ impl Snapshots {
             Received::Staged(ack, None) if self.fits(cx, id, to, total_bytes) => {
                 cx.outbox.push(Output::AwaitStaging(reply(ack)));
             }
-            Received::Staged(_, None) => self.reject_snapshot(cx, rejection),
+            Received::Staged(_, None) => {
+                rejection.ack.lacks_space = true;
+                self.reject_snapshot(cx, rejection);
+            }
             Received::Staged(_, Some(_)) if !self.reserve_snapshot_range(&cx.config, id, to) => {
                 cx.counts.snapshots_overlapping += 1;
                 self.reject_snapshot(cx, rejection);
@@ -385,6 +388,7 @@ mod tests {
             group: GROUP.0,
             to: REPLICA.0,
             transfer: now.mono_us,
+            total_bytes: 1 << 30,
             pairs: vec![pair],
             ..Default::default()
         };
@@ -566,6 +570,29 @@ mod tests {
             assert_eq!(reactor.snapshots.on_chunk(cx, NodeId(2), last), None);
             assert!((cx.outbox.outputs.iter()).any(|it| matches!(it, Output::Unstage(_))));
             assert!(fixtures::has_reported_undecodable(cx));
+        }
+    }
+
+    #[test]
+    fn admits_only_a_snapshot_that_fits_on_the_volume() {
+        for (role, free_mib, incoming_mib, fits, reports_low_space) in [
+            (Role::Learner, 1100, 0, true, false),
+            (Role::Learner, 1100, 100, false, false),
+            (Role::Learner, 1000, 0, false, true),
+            (Role::Voter, 1000, 0, true, false),
+            (Role::Voter, 800, 0, false, true),
+        ] {
+            let mut reactor = start();
+            (reactor.lifecycle).create_uninitialized_replica(&mut reactor.cx, GROUP, REPLICA);
+            set_view(&mut reactor, role, 0);
+            let volume = &reactor.cx.config.admission.clone().volume;
+            volume.set_free_bytes(free_mib << 20, (free_mib + 192) << 20);
+            let _other = volume.incoming.charge(incoming_mib << 20);
+            accepts_chunk(&mut reactor, at(1));
+            let last = reactor.cx.outbox.outputs.last();
+            assert_eq!(matches!(last, Some(Output::AwaitStaging(_))), fits);
+            assert_eq!(volume.incoming.bytes() > incoming_mib << 20, fits);
+            assert_eq!(volume.has_refused(Purpose::Growth, 1), reports_low_space);
         }
     }
 }

@@ -118,8 +118,8 @@ impl Receivers {
         let rejection = SnapshotAck {
             group: chunk.group,
             transfer: chunk.transfer,
-            next: 0,
             rejected: true,
+            ..Default::default()
         };
         let known = self
             .receiving

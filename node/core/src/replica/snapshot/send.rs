@@ -369,7 +369,11 @@ impl Senders {
         };
         sending.last_message_us = now.mono_us;
         if ack.rejected {
-            return Vec::from_iter(self.end(ack.transfer, true, out));
+            // Raft would ask again at once after a failure. After the notice, it probes the
+            // replica.
+            let notice = (now.mono_us + TIMEOUT_US, sending.group, sending.to.0);
+            self.done.extend(ack.lacks_space.then_some(notice));
+            return Vec::from_iter(self.end(ack.transfer, !ack.lacks_space, out));
         }
         let first = sending.next - sending.chunks.len() as u64;
         let arrived = ack.next.saturating_sub(first) as usize;
@@ -522,6 +526,7 @@ mod tests {
 
     fn ack(transfer: u64, next: u64) -> SnapshotAck {
         SnapshotAck {
+            lacks_space: false,
             group: 3,
             transfer,
             next,

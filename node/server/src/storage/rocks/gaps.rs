@@ -21,7 +21,7 @@ use parking_lot::RwLock;
 pub type Keys = std::ops::Range<Bytes>;
 
 /// Beyond this number, the two closest exceptions of a gap become one. Each costs a page a seek.
-const EXCEPTIONS_MAX: usize = 6;
+const EXCEPTIONS_MAX: usize = 64;
 /// Beyond this memory, the oldest gaps are forgotten.
 const BYTES_MAX: usize = 2 << 20;
 /// The memory of a range besides its two keys, in bytes.
@@ -162,7 +162,7 @@ impl Gaps {
         let state = &mut *self.0.write();
         for key in &keys {
             let mut before = state.gaps.range_mut::<Bytes, _>((Unbounded, Included(key)));
-            if let Some((_, gap)) = before.next_back() {
+            if let Some((_, gap)) = before.next_back().filter(|(_, gap)| gap.keys.contains(key)) {
                 state.bytes -= gap.bytes();
                 gap.on_write(key);
                 state.bytes += gap.bytes();

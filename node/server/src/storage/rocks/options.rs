@@ -195,7 +195,8 @@ fn family(config: &RocksConfig, cache: &Cache, options: &mut Options) {
     options.set_soft_pending_compaction_bytes_limit(0);
     options.set_hard_pending_compaction_bytes_limit(0);
     options.set_level_compaction_dynamic_level_bytes(true);
-    // With a compaction filter, RocksDB would rewrite every file once a month, even on an idle node.
+    // With a compaction filter, RocksDB would rewrite every file once a month, even on an idle
+    // node.
     options.set_periodic_compaction_seconds(0);
     options.set_target_file_size_base(FILE_BYTES);
     options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);

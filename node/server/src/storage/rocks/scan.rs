@@ -1,7 +1,8 @@
 //! Scans that may meet many deleted rows.
 //!
 //! RocksDB skips any number of them within one call, and its C API does not say how far a call has
-//! come. A scan therefore begins with a small limit on skipped rows. Once it has reached that limit:
+//! come. A scan therefore begins with a small limit on skipped rows. Once it has reached that
+//! limit:
 //!
 //! - Its calls no longer count as evidence of a slow disk.
 //! - A page continues in *windows*, which are ranges of a few MiB on disk. It can end after each.
@@ -112,6 +113,8 @@ impl Scan<'_> {
                 .as_ref()
                 .map_or(rest.clone(), |it| self.before(&rest, it));
             if let Some(gap) = gap.filter(|_| part.is_empty()) {
+                // After several jumps, the gap is remembered again without its obsolete exceptions.
+                cursor.tombstones += FEW_ROWS / 4;
                 rest = self.after(&rest, &gap);
                 continue;
             }

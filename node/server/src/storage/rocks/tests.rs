@@ -687,7 +687,7 @@ fn pages_find_every_live_row_despite_gaps() {
                 _ => batch.put(ColumnFamily::Data, key, tombstone.clone()),
             }
         }
-        for _ in 0..below(2) * below(3) * below(12) {
+        for _ in 0..below(2) * below(3) * below(80) {
             let key = numbered(below(700));
             live.insert(key.clone());
             batch.put(ColumnFamily::Data, key, "live");
