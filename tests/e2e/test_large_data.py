@@ -58,9 +58,9 @@ def start(cluster, root):
     """
     with contextlib.ExitStack() as cleanup:
 
-        def start(nodes=3, **table):
+        def start(nodes=3, spec="", **table):
             rides = cluster(nodes=nodes)
-            rides.write(f"spec:\n  nodes: {nodes}\n  drainSeconds: 0\n")
+            rides.write(f"spec:\n  nodes: {nodes}\n  drainSeconds: 0\n{spec}")
             faults = Faults(rides)
             faults.set_volumes(FAST)
             rides.node_binary = shim.wrapper(rides.root, "kv-node-held", "while [ -e hold ]; do : > held; sleep 0.1; done", rides.node_binary)
@@ -344,6 +344,31 @@ def test_a_keys_only_stream_neither_stores_nor_sends_items(start, log_result):
     (plain_traffic, plain_stored), (traffic, stored) = map(cost_per_update, (TABLE, "streamed"))
     log_result(f"an update sends {traffic:.0f} bytes and stores {stored}, against {plain_traffic:.0f} and {plain_stored} without a stream")
     assert traffic <= 1.1 * plain_traffic and stored - plain_stored <= 300
+
+
+def test_a_busy_stream_splits_only_where_that_helps_and_can_be_moved_under_load(start):
+    stream = {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"}}
+    rides, faults = start(spec="  partitions: {maxBytes: 4Mi}\n", **stream)
+    create(rides.client(), "hot", **stream)
+    faults.set_volumes(CLOUD)
+    url, is_done = rides.url("rides-1"), False
+
+    def overwrite():
+        while not is_done:
+            put(url, range(8), 4000, id=QUEUE)
+            put(url, [0], 40_000, "hot")
+            time.sleep(0.03)
+
+    with ThreadPoolExecutor(1) as pool:
+        load = pool.submit(overwrite)
+        try:
+            eventually("eight busy items are divided", lambda: len(find(rides, "partition_split", table=TABLE)) >= 2)
+            assert rides.run("replace", "rides-2")[0] == 0
+            eventually("the node is replaced", lambda: "rides-2" not in [node["name"] for node in rides.status()["nodes"]], 120)
+        finally:
+            is_done = True
+        load.result()
+    assert not find(rides, "partition_split", table="hot") and not find(rides, "catch_up_log_dropped")
 
 
 def test_an_idle_table_with_ttl_is_read_once_and_a_later_item_expires(dev, tmp_path, root, log_result):
