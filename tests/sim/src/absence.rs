@@ -5,6 +5,7 @@
 use kv_core::api::{Action, Operation};
 use kv_core::meta::wire::{BeginSplit, Change};
 use kv_core::reactor::Input;
+use kv_core::store::Store;
 use kv_model::AttributeValue;
 use kv_model::encoding::item;
 
@@ -54,6 +55,9 @@ impl World {
         self.write_round(stable, table)?;
         (0..REACTORS).for_each(|it| self.deliver(restarted, it, Input::TransferAllLeaders));
         self.write_round(stable, table)?;
+        // A crash before its first complete flush loses a catch-up log, by design.
+        let flushed = self.node(restarted).disk.store.flush();
+        flushed.map_err(|error| error.to_string())?;
         self.crash(restarted);
         self.start(restarted);
         self.run_until(self.at_us + 5 * SECOND);

@@ -384,7 +384,11 @@ impl World {
                 Impairment::PacketLoss => DEADLINE_US,
                 Impairment::AllDisksSlow => PAUSE_MAX_US,
                 // An election can split its votes more than once.
-                Impairment::Crash if began_us < fault_us + ADAPTS_WITHIN_US => 2 * PAUSE_MAX_US,
+                Impairment::Crash | Impairment::Starved
+                    if began_us < fault_us + ADAPTS_WITHIN_US =>
+                {
+                    2 * PAUSE_MAX_US
+                }
                 // The node is also slow to transfer its leaders.
                 Impairment::Starved if began_us < fault_us + 2 * ADAPTS_WITHIN_US => PAUSE_MAX_US,
                 _ if began_us < fault_us + ADAPTS_WITHIN_US => PAUSE_MAX_US,

@@ -31,59 +31,67 @@ fn seeds_max(mutant: Mutant) -> u64 {
 /// running the seeds before it. If it no longer catches the mutant, all other seeds are tried.
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
-        Mutant::MovesWithoutJointQuorum
+        Mutant::AcceptsDotsBelowHorizon
+        | Mutant::ChainReleasesLatchEarly
+        | Mutant::ChildForgetsVote
+        | Mutant::CommitsPastFollowerLeases
+        | Mutant::DeletesInheritedObjects
+        | Mutant::FloorsLostAtSplit
+        | Mutant::FollowsClockSteps
+        | Mutant::FourVoters
+        | Mutant::HintCountsInStrictQuorum
+        | Mutant::LogsNoOldItems
+        | Mutant::RemovesBeforeJoint
+        | Mutant::ReplicaIdReused
+        | Mutant::ResolvesPastIntents
+        | Mutant::RestartKeepsOrigin
+        | Mutant::RetryRereadsContext
+        | Mutant::SharedFlushCountsForLaterIndexes
         | Mutant::SkipsStartCheck
         | Mutant::SnapshotIndexMismatch
-        | Mutant::DeletesInheritedObjects
-        | Mutant::HintCountsInStrictQuorum
-        | Mutant::FiltersBeforeMerge
-        | Mutant::CommitsPastFollowerLeases
-        | Mutant::ChainReleasesLatchEarly
-        | Mutant::FloorsLostAtSplit
-        | Mutant::ReplicaIdReused
-        | Mutant::FourVoters
-        | Mutant::RemovesBeforeJoint
-        | Mutant::CommitsDeposedCommand
-        | Mutant::SharedFlushCountsForLaterIndexes
-        | Mutant::ResolvesPastIntents
-        | Mutant::StreamShardClosedEarly => 2,
-        Mutant::ExpiresNewerItems
-        | Mutant::HorizonPassesHints
-        | Mutant::ScrubTrustsLeader
-        | Mutant::RecoveryInventsCommitTimestamp
-        | Mutant::AcceptsDotsBelowHorizon
-        | Mutant::CheckpointsResetAtSplit
+        | Mutant::WritesAfterStreamEnd => 2,
+        Mutant::CommitsDeposedCommand
         | Mutant::CommitsWithoutRecord
-        | Mutant::EvaluatesBeforeOwnTerm
-        | Mutant::IntentsLostAtSplit => 3,
+        | Mutant::ExpiresNewerItems
+        | Mutant::HorizonPassesHints
+        | Mutant::ReportsBacklogDelivered
+        | Mutant::ScrubTrustsLeader => 3,
         Mutant::CheckpointMissesChild
         | Mutant::LearnerTakesHints
-        | Mutant::SplitReplayedOverChild
-        | Mutant::PurgesTombstonesEarly => 4,
-        Mutant::StampsBelowRemote
         | Mutant::ReadsPastIntents
+        | Mutant::SplitReplayedOverChild
+        | Mutant::TransfersWithFollowerLeases => 4,
+        Mutant::CheckpointsResetAtSplit
+        | Mutant::CopiesBeforeEpoch
+        | Mutant::MovesWithoutJointQuorum
         | Mutant::PagesFromLiveMetadata
-        | Mutant::BatchKeepsOneRequestId => 5,
-        Mutant::ServesAfterLease | Mutant::ScrubTrustsSilence => 6,
-        Mutant::ServesBeforeCatchUp | Mutant::ReportsBacklogDelivered => 7,
+        | Mutant::SnapshotAcrossRangeChange
+        | Mutant::StampsBelowRemote => 5,
+        Mutant::ScrubTrustsSilence | Mutant::ServesAfterLease => 6,
+        Mutant::ServesBeforeCatchUp => 7,
+        Mutant::FiltersBeforeMerge
+        | Mutant::HorizonWithoutChild
+        | Mutant::PublishesUnstoredEpoch => 8,
         Mutant::TrustsRolledBackRegion => 9,
-        Mutant::AddsConsumerDespiteIntents => 10,
-        Mutant::SkipsDeleteOfAbsent | Mutant::PurgesByAge | Mutant::AcceptsBelowHorizon => 12,
-        Mutant::LeaseAfterAbortedTransfer | Mutant::HorizonWithoutChild => 13,
-        Mutant::CopiesBeforeEpoch => 14,
+        Mutant::AddsConsumerDespiteIntents
+        | Mutant::BatchKeepsOneRequestId
+        | Mutant::EvaluatesBeforeOwnTerm => 10,
+        Mutant::IndexReadsPartialChange
+        | Mutant::PurgesByAge
+        | Mutant::SkipsDeleteOfAbsent
+        | Mutant::TrustsOwnClock => 12,
+        Mutant::LeaseAfterAbortedTransfer => 13,
         Mutant::RestartLockBelowQuorum => 19,
-        Mutant::WritesAfterStreamEnd => 23,
-        Mutant::DedupTableStaysFull => 25,
         Mutant::RequestIdsLostAtSplit => 29,
         Mutant::BackfillsBeforeAllFeeds => 31,
-        Mutant::LeaseKeptOverSplit => 32,
         Mutant::NoScanAfterRemoval => 37,
-        Mutant::TransfersWithFollowerLeases | Mutant::TieKeepsLocal => 39,
-        Mutant::VotesWithinLeaseAfterRestart => 42,
+        Mutant::TieKeepsLocal => 39,
         Mutant::ServesBelowHorizon => 44,
         Mutant::RestartLockForgotten => 46,
-        Mutant::SnapshotAcrossRangeChange => 59,
+        Mutant::VotesWithinLeaseAfterRestart => 52,
         Mutant::ProxyRetryIsCertain => 65,
+        Mutant::DedupTableStaysFull => 110,
+        Mutant::LeaseKeptOverSplit => 398,
         _ => 1,
     }
 }
