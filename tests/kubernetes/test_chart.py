@@ -24,6 +24,7 @@ METRIC_LABELS = {
     "index",
     "operation",
     "error",
+    "event",
     "lane",
     "reason",
     "outcome",
