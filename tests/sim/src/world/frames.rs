@@ -24,6 +24,10 @@ impl World {
             return self.push_at(after, from, LocalEvent::Frame { from, frame });
         }
         if !self.ids().contains(&to.0) {
+            // A new node is in the metadata before its process starts.
+            if self.node(from).view.state.nodes.contains_key(&to.0) {
+                return;
+            }
             return self.fail(format!(
                 "node {from} sends to node {to}, which does not exist"
             ));
