@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from harness import shim
 from harness.client import create_table
 from harness.load import Load
 from harness.wait import eventually
@@ -109,6 +110,44 @@ def test_rolling_restart_keeps_partitions_available(cluster, log_result):
     log_result(load.report())
     assert not failed_requests(load), load.report()
     assert load.longest_gap < 3, load.report()
+
+
+def test_nodes_of_a_zone_restart_together(cluster, log_result):
+    rides = cluster(nodes=6)
+    rides.write("spec:\n  nodes: 6\n  drainSeconds: 3\n  disruption: {maxConcurrentRestarts: 2}\n")
+    # While a node's directory has the file `hold`, the node creates `held` instead of starting.
+    rides.node_binary = shim.wrapper(rides.root, "kv-node-held", "while [ -e hold ]; do : > held; sleep 0.1; done", rides.node_binary)
+    rides.start()
+    create_table(rides.client(), TABLE)
+    settle(rides, 6)
+    zones = {node["name"]: node["zone"] for node in rides.status()["nodes"]}
+    load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
+    load.wait_for_acks(100)
+    left = set(rides.names)
+    for name in left:
+        (rides.node_dir(name) / "hold").touch()
+    status, _, err = rides.run("restart")
+    assert status == 0, err
+
+    def down():
+        return {name for name in left if (rides.node_dir(name) / "held").exists()}
+
+    # The first node restarts alone, which leaves a single node in its zone.
+    for count in (1, 2, 2, 1):
+        eventually(f"{count} stopped nodes", lambda: len(down()) >= count, MOVE_SECONDS)
+        load.wait_for_acks(300)
+        stopped = down()
+        assert len(stopped) == count and len({zones[name] for name in stopped}) == 1, stopped
+        assert rides.condition("Ready")[0] == "True"
+        for name in stopped:
+            (rides.node_dir(name) / "hold").unlink()
+        left -= stopped
+    settle(rides, 6)
+    load.wait_for_acks(100)
+    load.stop()
+    load.verify()
+    log_result(load.report())
+    assert not failed_requests(load), load.report()
 
 
 def groups(*rows):

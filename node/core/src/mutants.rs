@@ -144,6 +144,8 @@ mutants! {
     RestartLockBelowQuorum,
     /// A new metadata leader ignores the restart lock that its predecessor granted.
     RestartLockForgotten,
+    /// The quorum check for the restart lock counts the other holders as up.
+    RestartLockIgnoresHolders,
     /// Omits writes from the change log during a backfill, as if the backfill had not reached their
     /// rows yet.
     LogsNothingDuringBackfill,

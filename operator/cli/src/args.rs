@@ -18,7 +18,7 @@ use crate::commands::top::Kind;
 // The commands that change a cluster. `P` holds the arguments that select the cluster.
 #[derive(Debug, Subcommand)]
 pub enum AdminCommand<P: Args> {
-    /// Restart one node, or all nodes one at a time, when it is safe to do so.
+    /// Restart one node, or all nodes, when it is safe to do so.
     Restart {
         /// Name or ID of the node [default: all nodes].
         node: Option<String>,

@@ -119,7 +119,7 @@ reasons! {
     Replacing,
     /// Progressing: replicas are moving between nodes.
     Rebalancing,
-    /// Progressing: nodes are being restarted one at a time.
+    /// Progressing: nodes are being restarted.
     Restarting,
     /// Progressing: all nodes run a newer version, which is enabled after the soak period.
     Upgrading,

@@ -216,6 +216,11 @@ pub static RULES: Rules = Rules::new(|| {
             "movesPerNode must be between 1 and 64; to pause rebalancing, set paused: true",
         ),
         rule(
+            "disruption",
+            at("maxConcurrentRestarts", within(1..=100)),
+            "maxConcurrentRestarts must be between 1 and 100",
+        ),
+        rule(
             "background",
             at("guaranteedSharePercent", within(1..=100)),
             "guaranteedSharePercent must be between 1 and 100",

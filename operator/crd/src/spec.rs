@@ -138,7 +138,7 @@ pub struct KvClusterSpec {
     pub upgrade: Option<Upgrade>,
 
     /// Arbitrary text of at most 64 characters, such as a timestamp. Changing it restarts all
-    /// nodes, one at a time. Default: unset.
+    /// nodes. Default: unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub restarted_at: Option<String>,
@@ -157,8 +157,8 @@ pub struct KvClusterSpec {
     pub tls: Option<Tls>,
 
     /// Region of this cluster, and the regions with which it shares global tables. Adding this
-    /// field restarts the nodes, one at a time. It cannot be removed while it lists peers. Default:
-    /// unset, so all tables are regional.
+    /// field restarts the nodes. It cannot be removed while it lists peers. Default: unset, so all
+    /// tables are regional.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<Regions>,
 
@@ -519,6 +519,11 @@ pub struct Disruption {
     /// the Kubernetes nodes that they run on. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_unavailable: Option<bool>,
+    /// Maximum number of nodes that the operator restarts at the same time, from 1 to 100. They are
+    /// in one zone, and every partition keeps its quorum without them. The first node with a new
+    /// image or template restarts alone. Evictions remain limited to one pod. Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_concurrent_restarts: Option<i32>,
 }
 
 /// Windows in which disruptive planned work may start: restarts caused by a spec change, and the

@@ -56,8 +56,8 @@ pub struct Model {
     pub parts: Vec<Partition>,
     #[serde(skip)]
     pub jobs: backups::Jobs,
-    /// The restart lock: the node's ID, its incarnation, and the expiry in Unix milliseconds.
-    pub restart_lock: Option<(u64, u64, u64)>,
+    /// By holder of the restart lock: its incarnation, and the expiry in Unix milliseconds.
+    pub restart_locks: BTreeMap<u64, (u64, u64)>,
     /// Nodes that are running but have not caught up with their peers.
     pub behind: BTreeSet<u64>,
     /// The number of moves that the nodes make on their own to balance disk usage.
@@ -192,14 +192,14 @@ impl Model {
                 table_read_units_max: self.capacity.1,
                 table_write_units_max: self.capacity.2,
             }),
-            restart_lock: self
-                .restart_lock
-                .map(|(node_id, incarnation, expires_ms)| RestartLock {
+            restart_locks: { self.restart_locks.iter() }
+                .map(|(&node_id, &(incarnation, expires_ms))| RestartLock {
                     node_id,
                     incarnation,
                     expires_ms,
                     ..RestartLock::default()
-                }),
+                })
+                .collect(),
             moves_left: self.moves_left() + self.balancing,
             has_all_reports: true,
             ..GetClusterResponse::default()
@@ -328,11 +328,9 @@ impl Model {
                 return self.regions.configure(request.settings.expect("settings"));
             }
             Call::ReleaseRestartLock(request) => {
-                if self.restart_lock.is_some_and(|(node, incarnation, _)| {
-                    (node, incarnation) == (request.node_id, request.incarnation)
-                }) {
-                    self.restart_lock = None;
-                }
+                self.restart_locks.retain(|&node, &mut (incarnation, _)| {
+                    (node, incarnation) != (request.node_id, request.incarnation)
+                });
             }
             Call::RaiseVersion(request) => self.version = self.version.max(request.version),
         }
@@ -412,36 +410,37 @@ impl Model {
     }
 
     /// Grants the restart lock if every partition keeps a quorum of running replicas without the
-    /// requesting node.
+    /// requesting node and the other holders, which must be in its zone.
     pub fn acquire_restart_lock(
         &mut self,
         request: &AcquireRestartLockRequest,
         up: &BTreeSet<u64>,
         now_ms: u64,
     ) -> AcquireRestartLockResponse {
-        let out = self
-            .restart_lock
-            .filter(|&(_, _, expires_ms)| expires_ms > now_ms);
-        let is_same = out.is_none_or(|(node, incarnation, _)| {
-            (node, incarnation) == (request.node_id, request.incarnation)
-        });
+        let node = request.node_id;
+        let mut locks = self.restart_locks.clone();
+        locks.retain(|_, (_, expires_ms)| *expires_ms > now_ms);
+        let zone = |id: &u64| self.nodes.get(id).map(|peer| &peer.zone);
+        let own = locks.remove(&node);
+        let has_room = match own {
+            Some((incarnation, _)) => incarnation == request.incarnation,
+            None => {
+                locks.len() < request.max_holders.max(1) as usize
+                    && locks.keys().all(|other| zone(other) == zone(&node))
+            }
+        };
+        let may_lose_quorum = request.allow_unavailable && (locks.is_empty() || own.is_some());
+        locks.insert(node, (request.incarnation, now_ms + request.ttl_ms));
         let keeps_quorum = self.parts.iter().all(|part| {
-            let left = part
-                .members
-                .iter()
-                .filter(|&&id| id != request.node_id && up.contains(&id))
-                .count();
-            !part.members.contains(&request.node_id) || left > part.members.len() / 2
+            let stays = |id: &&u64| !locks.contains_key(id) && up.contains(id);
+            let left = part.members.iter().filter(stays).count();
+            !part.members.contains(&node) || left > part.members.len() / 2
         });
-        let given = is_same && (keeps_quorum || request.allow_unavailable);
+        let given = has_room && (keeps_quorum || may_lose_quorum);
         if given {
-            self.restart_lock = Some((
-                request.node_id,
-                request.incarnation,
-                now_ms + request.ttl_ms,
-            ));
+            self.restart_locks = locks;
         }
-        let denial_reason = if is_same {
+        let denial_reason = if has_room {
             "a partition would lose its quorum"
         } else {
             "another node holds the restart lock"
@@ -449,7 +448,6 @@ impl Model {
         AcquireRestartLockResponse {
             granted: given,
             denial_reason: denial_reason.into(),
-            restart_lock: None,
         }
     }
 
@@ -502,16 +500,13 @@ impl Model {
         }
     }
 
-    /// Releases the restart lock once its node has restarted and caught up.
+    /// Releases the restart lock of each node that has restarted and caught up.
     pub fn end_restart(&mut self, up: &BTreeSet<u64>) {
-        let is_back = self.restart_lock.is_some_and(|(id, incarnation, _)| {
-            let peer = self.nodes.get(&id);
+        self.restart_locks.retain(|id, &mut (incarnation, _)| {
+            let peer = self.nodes.get(id);
             let is_restarted = peer.is_some_and(|peer| peer.incarnation > incarnation);
-            is_restarted && up.contains(&id) && !self.behind.contains(&id)
+            !(is_restarted && up.contains(id) && !self.behind.contains(id))
         });
-        if is_back {
-            self.restart_lock = None;
-        }
     }
 
     /// Moves one replica of each partition that has a quorum, if the target node is up.

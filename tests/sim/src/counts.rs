@@ -35,7 +35,7 @@ counts! {
     transactions_unknown, transactions_repeated, transactional_reads, intents_resolved, orphans_found,
     splits_requested, splits, early_votes, children_existing, children_replayed, children_discarded, snapshots_overlapping,
     splits_of_stuck_leaders, splits_with_lost_responses, splits_of_absent_followers, splits_over_snapshots, splits_by_size,
-    restart_locks_requested, restart_locks_granted, restart_locks_rejected, restarts_under_lock, clock_skew_rejections, dedup_table_full,
+    restart_locks_requested, restart_locks_granted, restart_locks_shared, restart_locks_rejected, restarts_under_lock, clock_skew_rejections, dedup_table_full,
     health_events, relayed_frames, same_zone_reads, cross_zone_reads,
     meta_snapshot_pages, meta_history_pages, barriers, batched_writes, chained_writes,
     joined, joins_undone, removed, replaced, replication_factor_changes, reductions_to_one_replica, marked_failed, overdue,

@@ -63,6 +63,12 @@ impl World {
     /// smaller partitions would be copied too quickly.
     pub(super) fn first_metadata(&self) -> MetaState {
         let mut state = bootstrap::metadata(self.plan.nodes);
+        if self.restarts.is_zoneless {
+            for id in 1..=self.plan.nodes {
+                let node = state.nodes.get_mut(&id).expect("an initial node");
+                node.zone = bootstrap::ZONES[0].to_owned();
+            }
+        }
         if let Some(settings) = &mut state.cluster.settings {
             settings.repair_after_ms = self.plan.repair_after_ms;
             settings.background_share_percent = self.plan.background_share_percent;

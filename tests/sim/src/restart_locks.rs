@@ -1,12 +1,14 @@
 //! Restarts nodes as the operator does: it acquires the restart lock from the metadata leader, and
 //! the node transfers its leaders before it stops. Some holders of the lock disappear, and some
-//! release it unused.
+//! release it unused. In some runs, two nodes may hold the lock, and request it concurrently.
+
+use std::collections::BTreeMap;
 
 use kv_core::meta::records;
 use kv_core::meta::wire::{AcquireRestartLock, Change, MetaRejection, Outcome, ReleaseRestartLock};
 use kv_core::reactor::{Input, MetaError};
 
-use super::invariants::restart_locks::{Quorum, RestartLock};
+use super::invariants::restart_locks::{LockRequest, Quorum, RestartLock};
 use super::node::Process;
 use super::random::Random;
 use super::schedule::{FAULTS_END_US, Fault};
@@ -21,21 +23,16 @@ const SHORT_MS: u64 = 3_000;
 /// The first request token. Its high bits distinguish these requests from all others.
 const TOKENS: u64 = 0x5045_524d << 32;
 
-/// A pending request for the restart lock.
-#[derive(Debug)]
-struct LockRequest {
-    token: u64,
-    restart_lock: RestartLock,
-    at_us: u64,
-    lasts: bool,
-}
-
 /// The state of the client that restarts nodes.
 #[derive(Debug)]
 pub struct Restarts {
     random: Random,
     tokens: u64,
-    pending: Option<LockRequest>,
+    /// The requests that wait for a response, by token.
+    pending: BTreeMap<u64, LockRequest>,
+    pub max_holders: u32,
+    /// All nodes are in one zone, so only the quorum check keeps two replicas from stopping.
+    pub is_zoneless: bool,
 }
 
 impl Restarts {
@@ -43,31 +40,53 @@ impl Restarts {
         Restarts {
             random,
             tokens: TOKENS,
-            pending: None,
+            pending: BTreeMap::new(),
+            max_holders: 1,
+            is_zoneless: false,
         }
     }
 }
 
 impl World {
-    /// Requests the restart lock for a random node, whether or not a restart is safe.
+    /// Requests the restart lock for random nodes, whether or not a restart is safe.
     pub(super) fn request_restart(&mut self) {
-        let next = self.at_us + self.restarts.random.between(SECOND / 3, 3 * SECOND);
-        self.push(next, Event::Restarts);
+        let pause = self.restarts.random.between(SECOND / 3, 3 * SECOND);
+        // A second holder must ask before the first has restarted.
+        let pause = pause / u64::from(self.restarts.max_holders).pow(2);
+        self.push(self.at_us + pause, Event::Restarts);
+        let at_us = self.at_us;
+        (self.restarts.pending).retain(|_, pending| at_us < pending.at_us + TIMEOUT_US);
+        let waits = !self.restarts.pending.is_empty();
+        for _ in 0..self.restarts.max_holders {
+            self.request_lock(waits);
+        }
+    }
+
+    fn request_lock(&mut self, waits: bool) {
         let nodes = self.plan.nodes;
         let contact = 1 + self.restarts.random.below(nodes);
-        let node = 1 + self.restarts.random.below(nodes);
-        let waits = (self.restarts.pending.as_ref())
-            .is_some_and(|pending| self.at_us < pending.at_us + TIMEOUT_US);
+        let mut node = 1 + self.restarts.random.below(nodes);
         if waits || self.at_us > FAULTS_END_US || !self.node(contact).is_running() {
             return;
         }
         let view = self.node(contact).view.clone();
+        // Few random nodes are in the zone of a holder.
+        if let [held] = &view.state.cluster.restart_locks[..]
+            && self.restarts.max_holders > 1
+            && self.restarts.random.chance(500)
+        {
+            let zone = |id| view.state.nodes.get(&id).map(|node| &node.zone);
+            let is_neighbor = |id: &u64| *id != held.node && zone(*id) == zone(held.node);
+            node = (1..=nodes).find(is_neighbor).unwrap_or(node);
+        }
         let known = view.state.nodes.get(&node).map(|n| n.incarnation);
         // A lock for a past incarnation would be released as soon as the next one registers.
         if known != Some(self.node(node).disk.incarnation) {
             return;
         }
-        self.release_abandoned_lock(contact, &view.state.cluster.restart_lock);
+        for held in &view.state.cluster.restart_locks {
+            self.release_abandoned_lock(contact, held);
+        }
         let restart_lock = RestartLock {
             node,
             incarnation: self.node(node).disk.incarnation,
@@ -80,13 +99,15 @@ impl World {
         let expires_ms = self.nodes[contact as usize - 1].now(self.at_us).wall_ms + ttl_ms;
         self.restarts.tokens += 1;
         let token = self.restarts.tokens;
-        let at_us = self.at_us;
-        self.restarts.pending = Some(LockRequest {
-            token,
+        let max_holders = self.restarts.max_holders;
+        let request = LockRequest {
             restart_lock,
-            at_us,
+            zone: view.state.nodes[&node].zone.clone(),
+            max_holders,
+            at_us: self.at_us,
             lasts,
-        });
+        };
+        self.restarts.pending.insert(token, request);
         self.counts.restart_locks_requested += 1;
         self.trace
             .note(self.at_us, &[80, contact, node, token], || {
@@ -99,16 +120,14 @@ impl World {
                 expires_ms,
                 reason: "a restart".to_owned(),
             },
+            max_holders,
             ..Default::default()
         });
         self.send_meta_request(contact, token, change);
     }
 
-    /// Sometimes releases the current lock, whose holder may have missed the grant or disappeared.
-    fn release_abandoned_lock(&mut self, contact: u64, held: &Option<records::RestartLock>) {
-        let Some(held) = held.as_ref() else {
-            return;
-        };
+    /// Sometimes releases a lock, whose holder may have missed the grant or disappeared.
+    fn release_abandoned_lock(&mut self, contact: u64, held: &records::RestartLock) {
         if self.restarts.random.chance(700) {
             return;
         }
@@ -135,15 +154,7 @@ impl World {
     }
 
     pub(super) fn meta_reply(&mut self, token: u64, result: &Result<Outcome, MetaError>) {
-        if self
-            .restarts
-            .pending
-            .as_ref()
-            .is_none_or(|a| a.token != token)
-        {
-            return;
-        }
-        let Some(pending) = self.restarts.pending.take() else {
+        let Some(pending) = self.restarts.pending.remove(&token) else {
             return;
         };
         // The request has timed out.
@@ -173,11 +184,9 @@ impl World {
             });
         }
         let groups = self.quorums();
-        let (lasts, at_us) = (pending.lasts, pending.at_us);
-        let result =
-            (self.invariants.restart_locks).on_granted(pending.restart_lock, at_us, lasts, &groups);
-        if let Err(why) = result {
-            return self.fail(why);
+        match self.invariants.restart_locks.on_granted(&pending, &groups) {
+            Ok(others) => self.counts.restart_locks_shared += u64::from(others > 0),
+            Err(why) => return self.fail(why),
         }
         if self.restarts.random.chance(800) {
             let after = self.restarts.random.between(10_000, 3 * SECOND);

@@ -22,6 +22,7 @@ fn seeds_max(mutant: Mutant) -> u64 {
         | Mutant::ChildForgetsVote
         | Mutant::SnapshotAcrossRangeChange
         | Mutant::RestartLockBelowQuorum
+        | Mutant::RestartLockIgnoresHolders
         | Mutant::RestartLockForgotten => 500,
         _ => 300,
     }
@@ -68,7 +69,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         | Mutant::SnapshotAcrossRangeChange
         | Mutant::StampsBelowRemote => 5,
         Mutant::ScrubTrustsSilence | Mutant::ServesAfterLease => 6,
-        Mutant::ServesBeforeCatchUp => 7,
+        Mutant::RestartLockIgnoresHolders | Mutant::ServesBeforeCatchUp => 7,
         Mutant::FiltersBeforeMerge
         | Mutant::HorizonWithoutChild
         | Mutant::PublishesUnstoredEpoch => 8,

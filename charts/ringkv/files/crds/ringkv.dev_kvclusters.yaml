@@ -224,6 +224,10 @@ spec:
                   allowUnavailable:
                     description: 'Whether partitions may lose their quorum, and become unavailable, while a node is restarted or evicted. With fewer than three replicas, this is required to restart nodes or to drain the Kubernetes nodes that they run on. Default: false.'
                     type: boolean
+                  maxConcurrentRestarts:
+                    description: 'Maximum number of nodes that the operator restarts at the same time, from 1 to 100. They are in one zone, and every partition keeps its quorum without them. The first node with a new image or template restarts alone. Evictions remain limited to one pod. Default: 1.'
+                    format: int32
+                    type: integer
                 type: object
               drainSeconds:
                 description: 'Number of seconds that a node keeps serving after it is told to stop, so that clients can switch to other nodes. From 0 to 3600. A change takes effect at each node''s next start. Default: 10.'
@@ -2618,7 +2622,7 @@ spec:
                     type: boolean
                 type: object
               regions:
-                description: 'Region of this cluster, and the regions with which it shares global tables. Adding this field restarts the nodes, one at a time. It cannot be removed while it lists peers. Default: unset, so all tables are regional.'
+                description: 'Region of this cluster, and the regions with which it shares global tables. Adding this field restarts the nodes. It cannot be removed while it lists peers. Default: unset, so all tables are regional.'
                 properties:
                   catchUpTimeout:
                     description: 'After an outage of this region, the longest time for which it rejects requests for the items of global tables while it catches up with its peers, such as `1h`. A change also applies to a wait in progress. With `0s`, the region serves stale items at once, and an update of such an item overwrites the newer version in all regions. Default: 15m.'
@@ -2765,7 +2769,7 @@ spec:
                     type: object
                 type: object
               restartedAt:
-                description: 'Arbitrary text of at most 64 characters, such as a timestamp. Changing it restarts all nodes, one at a time. Default: unset.'
+                description: 'Arbitrary text of at most 64 characters, such as a timestamp. Changing it restarts all nodes. Default: unset.'
                 maxLength: 64
                 type: string
               scrub:
@@ -3025,6 +3029,9 @@ spec:
             - fieldPath: .rebalance
               message: 'movesPerNode must be between 1 and 64; to pause rebalancing, set paused: true'
               rule: '!has(self.rebalance) || !has(self.rebalance.movesPerNode) || self.rebalance.movesPerNode >= 1 && self.rebalance.movesPerNode <= 64'
+            - fieldPath: .disruption
+              message: maxConcurrentRestarts must be between 1 and 100
+              rule: '!has(self.disruption) || !has(self.disruption.maxConcurrentRestarts) || self.disruption.maxConcurrentRestarts >= 1 && self.disruption.maxConcurrentRestarts <= 100'
             - fieldPath: .background
               message: guaranteedSharePercent must be between 1 and 100
               rule: '!has(self.background) || !has(self.background.guaranteedSharePercent) || self.background.guaranteedSharePercent >= 1 && self.background.guaranteedSharePercent <= 100'

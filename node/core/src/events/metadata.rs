@@ -279,8 +279,8 @@ fn node_change(
     is_automatic: bool,
 ) -> Option<(Kind, Reason)> {
     let became = |state| old.state() != state && new.state() == state;
-    let lock = state.cluster.restart_lock.as_ref();
-    let is_restarting = lock.is_some_and(|l| (l.node, l.incarnation) == (new.id, new.incarnation));
+    let lock = state.cluster.restart_lock(new.id);
+    let is_restarting = lock.is_some_and(|lock| lock.incarnation == new.incarnation);
     let has_failed = new.failed && !old.failed;
     let has_started = new.incarnation > old.incarnation;
     Some(match (old.down_since_ms > 0, new.down_since_ms > 0) {

@@ -43,9 +43,9 @@ pub struct Cluster {
     pub next_reply: u64,
     #[prost(message, optional, tag = "12")]
     pub settings: Option<Settings>,
-    /// The restart lock, if it is held.
-    #[prost(message, optional, tag = "13")]
-    pub restart_lock: Option<RestartLock>,
+    /// The holders of the restart lock, with at most one entry per node.
+    #[prost(message, repeated, tag = "13")]
+    pub restart_locks: Vec<RestartLock>,
     /// The timeline of the backups. `None` until the cluster has used a backup location.
     #[prost(message, optional, tag = "80")]
     pub timeline: Option<Timeline>,
@@ -123,9 +123,14 @@ impl Cluster {
             set => set,
         }
     }
+
+    /// Returns a node's restart lock, which may have expired.
+    pub fn restart_lock(&self, node: u64) -> Option<&RestartLock> {
+        self.restart_locks.iter().find(|lock| lock.node == node)
+    }
 }
 
-/// The restart lock, which allows one node to be restarted.
+/// A node's hold on the restart lock, which allows it to be restarted.
 #[derive(Clone, PartialEq, Message)]
 pub struct RestartLock {
     #[prost(uint64, tag = "1")]

@@ -349,18 +349,25 @@ impl Edit<'_> {
 
     pub(super) fn acquire_restart_lock(&mut self, request: &AcquireRestartLock) -> Result<u64> {
         let node = self.node(request.restart_lock.node)?;
-        if let Some(holder) = &self.state.cluster.restart_lock {
-            let is_holder = (holder.node, holder.incarnation)
-                == (request.restart_lock.node, request.restart_lock.incarnation);
-            if !is_holder && holder.expires_ms > request.now_ms {
-                return reject(
-                    MetaRejection::FailedPrecondition,
-                    format!(
-                        "node {} holds the restart lock: {}",
-                        holder.node, holder.reason
-                    ),
-                );
-            }
+        let mut locks = self.state.cluster.restart_locks.clone();
+        locks.retain(|lock| {
+            let is_renewed =
+                (lock.node, lock.incarnation) == (node.id, request.restart_lock.incarnation);
+            let is_held =
+                lock.expires_ms > request.now_ms || request.other_holders.contains(&lock.node);
+            is_held && !is_renewed
+        });
+        // A command that was applied after the leader's check may have added a holder, or may have
+        // put two holders into one group.
+        let is_check_stale = request.revision != self.state.revision();
+        if let Some(holder) = { locks.iter() }.find(|lock| is_check_stale || lock.node == node.id) {
+            return reject(
+                MetaRejection::FailedPrecondition,
+                format!(
+                    "node {} holds the restart lock: {}",
+                    holder.node, holder.reason
+                ),
+            );
         }
         if node.incarnation != request.restart_lock.incarnation {
             return reject(
@@ -371,22 +378,22 @@ impl Edit<'_> {
                 ),
             );
         }
-        self.set_restart_lock(Some(request.restart_lock.clone()));
+        locks.push(request.restart_lock.clone());
+        self.set_restart_locks(locks);
         Ok(node.id)
     }
 
     pub(super) fn release_restart_lock(&mut self, request: &ReleaseRestartLock) -> Result<u64> {
-        let holder = self.state.cluster.restart_lock.as_ref();
-        if holder.is_some_and(|p| (p.node, p.incarnation) == (request.node, request.incarnation)) {
-            self.set_restart_lock(None);
-        }
+        let mut locks = self.state.cluster.restart_locks.clone();
+        locks.retain(|lock| (lock.node, lock.incarnation) != (request.node, request.incarnation));
+        self.set_restart_locks(locks);
         Ok(request.node)
     }
 
-    fn set_restart_lock(&mut self, restart_lock: Option<RestartLock>) {
+    fn set_restart_locks(&mut self, locks: Vec<RestartLock>) {
         let mut cluster = self.state.cluster.clone();
-        if cluster.restart_lock != restart_lock {
-            cluster.restart_lock = restart_lock;
+        if cluster.restart_locks != locks {
+            cluster.restart_locks = locks;
             self.set(Record::Cluster(cluster));
         }
     }

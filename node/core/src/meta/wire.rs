@@ -490,12 +490,22 @@ pub struct ApplyReports {
 pub struct AcquireRestartLock {
     #[prost(message, required, tag = "1")]
     pub restart_lock: super::records::RestartLock,
-    /// Grants the restart lock even if a group loses its quorum during the restart.
+    /// Grants the restart lock even if a group loses its quorum during the restart. It does not let
+    /// a node join other holders.
     #[prost(bool, tag = "2")]
     pub allow_unavailable: bool,
     /// The cluster time of the deciding leader, in ms since the Unix epoch. The leader sets it.
     #[prost(uint64, tag = "3")]
     pub now_ms: u64,
+    /// The maximum number of holders, including this node. 0 means 1.
+    #[prost(uint32, tag = "4")]
+    pub max_holders: u32,
+    /// The other holders, which the quorum check has counted as down. The leader sets it.
+    #[prost(uint64, repeated, tag = "5")]
+    pub other_holders: Vec<u64>,
+    /// The revision of the metadata that the quorum check has seen. The leader sets it.
+    #[prost(uint64, tag = "6")]
+    pub revision: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

@@ -166,7 +166,8 @@ pub struct Metadata {
     /// the next ended stream is dropped, in ms.
     housekept_at: Option<(u64, u64)>,
     planner: Planner,
-    /// The log index of the last targets that this leader has proposed.
+    /// The log index that must be applied before this leader plans targets: that of its last
+    /// targets, or of a further holder of the restart lock.
     targets_index: u64,
     /// The moving groups whose reports are ahead of their records. The next tick proposes them
     /// together, because every revision costs work on all nodes.
@@ -272,7 +273,6 @@ impl Metadata {
             self.on_damage(group, start.node, &std::mem::take(&mut start.damage), now);
         }
         if let Some(Change::AcquireRestartLock(acquire)) = &mut request.change {
-            acquire.now_ms = now.wall_ms;
             if let Err(why) = self.check_restart_lock(acquire, now) {
                 return sends.push((
                     to,
@@ -299,8 +299,15 @@ impl Metadata {
         }
         #[cfg(feature = "next")]
         self.sign(group, &mut request);
+        let adds_holder = matches!(&request.change,
+            Some(Change::AcquireRestartLock(acquire)) if !acquire.other_holders.is_empty());
         match propose(group, request) {
-            Some((index, term)) => drop(self.proposed.insert(index, (id, to, term))),
+            Some((index, term)) => {
+                if adds_holder {
+                    self.targets_index = index;
+                }
+                self.proposed.insert(index, (id, to, term));
+            }
             None => sends.push((to, rejection(id, MetaRejection::NotLeader, leader))),
         }
     }
@@ -366,14 +373,14 @@ impl Metadata {
         if group.is_leader() && last.term == group.term() && !self.serving {
             self.serving = true;
             self.served_from = now.mono_us;
-            if active(Mutant::RestartLockForgotten)
-                && let Some(out) = self.state.cluster.restart_lock.clone()
-            {
-                let (node, incarnation) = (out.node, out.incarnation);
-                self.propose_own(
-                    group,
-                    Change::ReleaseRestartLock(ReleaseRestartLock { node, incarnation }),
-                );
+            if active(Mutant::RestartLockForgotten) {
+                for lock in self.state.cluster.restart_locks.clone() {
+                    let (node, incarnation) = (lock.node, lock.incarnation);
+                    self.propose_own(
+                        group,
+                        Change::ReleaseRestartLock(ReleaseRestartLock { node, incarnation }),
+                    );
+                }
             }
             for (request, to) in std::mem::take(&mut self.waiting) {
                 self.on_request(group, request, to, now, sends);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::*;
 use crate::consensus::RaftGroup;
 use crate::ids::NodeId;
-use crate::meta::records::{Node, NodeState};
+use crate::meta::records::{Node, NodeState, RestartLock};
 use crate::meta::wire::{
     AcquireRestartLock, BeginSplit, Change, ChangeRing, GroupTarget, MetaRequest, NodeChange,
     NodeEvent, PlacementChange, ReleaseRestartLock, SetTargets,
@@ -119,8 +119,12 @@ impl Metadata {
         for change in self.node_changes(now) {
             self.propose_own(group, Change::NodeChange(change));
         }
-        if let Some(back) = self.finished_restart_lock(now) {
-            self.propose_own(group, Change::ReleaseRestartLock(back));
+        for lock in self.state.cluster.restart_locks.clone() {
+            if self.is_restart_finished(&lock, now) {
+                let (node, incarnation) = (lock.node, lock.incarnation);
+                let release = ReleaseRestartLock { node, incarnation };
+                self.propose_own(group, Change::ReleaseRestartLock(release));
+            }
         }
         self.propose_reported_moves(group);
         self.propose_targets(group, now);
@@ -148,6 +152,11 @@ impl Metadata {
     fn propose_targets(&mut self, group: &mut RaftGroup, now: Now) {
         // The slots of the last targets look free until those are applied.
         if self.replica.applied_index < self.targets_index {
+            return;
+        }
+        // A new move could put two nodes that are about to stop into one group.
+        let locks = self.state.cluster.restart_locks.iter();
+        if locks.filter(|lock| now.wall_ms < lock.expires_ms).count() > 1 {
             return;
         }
         if self.planner.is_scan_due(&self.state, now) {
@@ -333,10 +342,8 @@ impl Metadata {
         let begins = self.has_leader_from.saturating_add(waited_us);
         // A node that holds the restart lock may stay down until the lock expires.
         let restarts = |node: &Node| {
-            let mut restart_lock = cluster.restart_lock.iter();
-            restart_lock.any(|restart_lock| {
-                restart_lock.node == node.id && now.wall_ms < restart_lock.expires_ms
-            })
+            let lock = cluster.restart_lock(node.id);
+            lock.is_some_and(|lock| now.wall_ms < lock.expires_ms)
         };
         let is_overdue = |node: &Node| {
             node.down_since_ms > 0 && is_late(node) && now.mono_us > begins && !restarts(node)
@@ -393,35 +400,45 @@ impl Metadata {
         changes
     }
 
-    /// Checks whether a node may take the restart lock. The error is the reason for the rejection.
+    /// Checks whether a node may take the restart lock, and records in the request what the check
+    /// has seen. The error is the reason for the rejection.
     pub(super) fn check_restart_lock(
         &self,
-        request: &AcquireRestartLock,
+        request: &mut AcquireRestartLock,
         now: Now,
     ) -> Result<(), String> {
-        let node = request.restart_lock.node;
-        if let Some(out) = &self.state.cluster.restart_lock {
-            if out.node != node {
-                restart_lock::check_caught_up(&self.state, &self.reports, out.node, now.mono_us)
-                    .map_err(|why| format!("node {} has restarted: {why}", out.node))?;
+        let (state, node) = (&self.state, request.restart_lock.node);
+        let zone = |id| state.nodes.get(&id).map(|node| &node.zone);
+        // A renewal adds no holder. Denying it could leave two holders waiting for each other.
+        let is_renewal = state.cluster.restart_lock(node).is_some();
+        let mut others = Vec::new();
+        for lock in { state.cluster.restart_locks.iter() }.filter(|lock| lock.node != node) {
+            let id = lock.node;
+            // A holder whose lock has expired counts until it has caught up.
+            let why = match restart_lock::check_caught_up(state, &self.reports, id, now.mono_us) {
+                Err(why) => format!("node {id} has restarted: {why}"),
+                Ok(()) if lock.expires_ms <= now.wall_ms => continue,
+                Ok(()) => format!("node {id} holds the restart lock: {}", lock.reason),
+            };
+            others.push(id);
+            let is_full = others.len() >= request.max_holders as usize;
+            if !is_renewal && (is_full || zone(id) != zone(node)) {
+                return Err(why);
             }
         }
-        if request.allow_unavailable {
-            return Ok(());
+        if !(request.allow_unavailable && (others.is_empty() || is_renewal)) {
+            restart_lock::check_can_stop(state, &self.reports, node, &others, now.mono_us)
+                .map_err(|why| why.to_string())?;
         }
-        restart_lock::check_can_stop(&self.state, &self.reports, node, now.mono_us)
-            .map_err(|why| why.to_string())
+        (request.now_ms, request.revision) = (now.wall_ms, state.revision());
+        request.other_holders = others;
+        Ok(())
     }
 
-    /// The restart lock to release, if its node has restarted and caught up, or was removed.
-    fn finished_restart_lock(&self, now: Now) -> Option<ReleaseRestartLock> {
-        let out = self.state.cluster.restart_lock.as_ref()?;
-        let back = ReleaseRestartLock {
-            node: out.node,
-            incarnation: out.incarnation,
-        };
+    /// Whether a holder of the restart lock has restarted and caught up, or was removed.
+    fn is_restart_finished(&self, out: &RestartLock, now: Now) -> bool {
         let again = match self.state.nodes.get(&out.node) {
-            Some(node) if node.state() == NodeState::Removed => return Some(back),
+            Some(node) if node.state() == NodeState::Removed => return true,
             Some(node) => {
                 let is_up = match node.state() {
                     NodeState::Up => true,
@@ -433,14 +450,13 @@ impl Metadata {
             }
             None => true,
         };
-        let done = again
+        again
             && restart_lock::check_caught_up(&self.state, &self.reports, out.node, now.mono_us)
                 .is_ok()
             && self
                 .reports
                 .node(out.node)
-                .is_none_or(|h| h.incarnation > out.incarnation);
-        done.then_some(back)
+                .is_none_or(|h| h.incarnation > out.incarnation)
     }
 
     /// Proposes a change that the leader itself has decided on. If the proposal is dropped, a later
@@ -471,8 +487,9 @@ impl Metadata {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::records::{REPAIR_AFTER_MS, RestartLock, Settings};
-    use crate::meta::wire::GroupReport;
+    use crate::meta::fixtures::apply;
+    use crate::meta::records::{REPAIR_AFTER_MS, Settings};
+    use crate::meta::wire::{GroupReport, MetaRejection};
     use crate::scheduler::fixtures::{cluster, with_partitions};
 
     #[test]
@@ -620,9 +637,9 @@ mod tests {
             expires_ms,
             ..Default::default()
         };
-        state.cluster.restart_lock = Some(restart_lock(day_ms + 3));
+        state.cluster.restart_locks = vec![restart_lock(day_ms + 3)];
         assert!(!is_lost(&state), "the node holds the restart lock");
-        state.cluster.restart_lock = Some(restart_lock(day_ms + 2));
+        state.cluster.restart_locks = vec![restart_lock(day_ms + 2)];
         assert!(is_lost(&state));
     }
 
@@ -659,11 +676,11 @@ mod tests {
             let node = state.nodes.get_mut(&1).unwrap();
             node.set_state(node_state);
             node.incarnation = incarnation;
-            state.cluster.restart_lock = Some(RestartLock {
+            let lock = RestartLock {
                 node: 1,
                 incarnation: 1,
                 ..Default::default()
-            });
+            };
             let groups = state.groups.values().map(|group| {
                 let close = { group.members.iter() }.filter(|m| is_close || m.node != 1);
                 GroupReport {
@@ -684,7 +701,7 @@ mod tests {
                 mono_us: 1,
                 ..Default::default()
             };
-            metadata.finished_restart_lock(now).is_some()
+            metadata.is_restart_finished(&lock, now)
         };
         assert!(ends(NodeState::Up, 2, true));
         assert!(ends(NodeState::Draining, 2, true));
@@ -698,5 +715,122 @@ mod tests {
             ends(NodeState::Removed, 1, false),
             "a removed node never returns"
         );
+    }
+
+    /// Returns a new leader that sees all replicas caught up, except those on the nodes `behind`.
+    fn leader(state: MetaState, behind: &[u64]) -> Metadata {
+        let groups = state.groups.values().map(|group| {
+            let healthy = group.members.iter().filter(|m| !behind.contains(&m.node));
+            GroupReport {
+                group: group.id,
+                members: group.members.clone(),
+                healthy: healthy.map(|m| m.replica).collect(),
+                ..Default::default()
+            }
+        });
+        let report = NodeReport {
+            node: 2,
+            groups: groups.collect(),
+            ..Default::default()
+        };
+        let mut metadata = Metadata::new(ReplicaState::default(), state);
+        metadata.reports.record(report, &metadata.state, 0);
+        metadata
+    }
+
+    fn request(node: u64, max_holders: u32) -> AcquireRestartLock {
+        AcquireRestartLock {
+            restart_lock: RestartLock {
+                node,
+                expires_ms: 1,
+                ..Default::default()
+            },
+            max_holders,
+            ..Default::default()
+        }
+    }
+
+    /// Checks and applies a request for the restart lock.
+    fn acquire(metadata: &mut Metadata, mut request: AcquireRestartLock) -> Result<(), String> {
+        metadata.check_restart_lock(&mut request, Now::default())?;
+        let outcome = apply(&mut metadata.state, Change::AcquireRestartLock(request));
+        assert_eq!(outcome.rejection(), MetaRejection::None);
+        Ok(())
+    }
+
+    fn holders(metadata: &Metadata) -> Vec<u64> {
+        let locks = metadata.state.cluster.restart_locks.iter();
+        locks.map(|lock| lock.node).collect()
+    }
+
+    #[test]
+    fn nodes_of_one_zone_share_the_restart_lock_up_to_the_limit() {
+        let mut metadata = leader(with_partitions(cluster(9), 30), &[]);
+        for (node, max_holders, is_granted, why) in [
+            (1, 0, true, "the lock is free"),
+            (4, 0, false, "the default is one holder"),
+            (5, 2, false, "node 5 is in another zone"),
+            (4, 2, true, "node 4 is in the same zone"),
+            (7, 2, false, "the limit is reached"),
+            (1, 1, true, "a renewal adds no holder"),
+        ] {
+            let result = acquire(&mut metadata, request(node, max_holders));
+            assert_eq!(result.is_ok(), is_granted, "{why}: {result:?}");
+        }
+        assert_eq!(holders(&metadata), [4, 1]);
+    }
+
+    #[test]
+    fn a_new_leader_counts_the_holders_of_the_restart_lock_as_down() {
+        let mut state = cluster(3);
+        for node in 1..=3 {
+            state.nodes.get_mut(&node).unwrap().zone = "a".into();
+        }
+        let mut first = leader(state, &[]);
+        acquire(&mut first, request(1, 3)).unwrap();
+        let mut second = leader(first.state, &[]);
+        for allow_unavailable in [false, true] {
+            let request = AcquireRestartLock {
+                allow_unavailable,
+                ..request(2, 3)
+            };
+            let why = acquire(&mut second, request).unwrap_err();
+            assert!(
+                why.starts_with("the cluster metadata would have 1"),
+                "{why}"
+            );
+        }
+    }
+
+    #[test]
+    fn rejects_the_second_of_two_concurrent_requests_for_the_restart_lock() {
+        let mut metadata = leader(cluster(6), &[]);
+        let mut requests = [request(1, 2), request(4, 2)];
+        for request in &mut requests {
+            let checked = metadata.check_restart_lock(request, Now::default());
+            assert_eq!(checked, Ok(()));
+        }
+        for request in requests {
+            apply(&mut metadata.state, Change::AcquireRestartLock(request));
+        }
+        assert_eq!(holders(&metadata), [1]);
+    }
+
+    #[test]
+    fn an_expired_restart_lock_counts_until_its_node_has_caught_up() {
+        let after = |behind: &[u64], node, max_holders| {
+            let mut state = cluster(6);
+            state.cluster.restart_locks = vec![RestartLock {
+                node: 1,
+                ..Default::default()
+            }];
+            let mut metadata = leader(state, behind);
+            let _ = acquire(&mut metadata, request(node, max_holders));
+            holders(&metadata)
+        };
+        assert_eq!(after(&[], 5, 1), [5]);
+        assert_eq!(after(&[1], 4, 1), [1]);
+        assert_eq!(after(&[1], 5, 2), [1]);
+        assert_eq!(after(&[1], 4, 2), [1, 4]);
     }
 }

@@ -148,16 +148,11 @@ type NodeLoads = BTreeMap<u64, NodeLoad>;
 
 /// Returns the nodes that may receive leaders.
 fn eligible_nodes(state: &MetaState, rejects_leaders: impl Fn(u64) -> bool) -> BTreeSet<u64> {
-    let restart_lock = state
-        .cluster
-        .restart_lock
-        .as_ref()
-        .map(|restart_lock| restart_lock.node);
     let fit = |node: &&Node| {
         node.state() == NodeState::Up
             && node.down_since_ms == 0
             && !node.failed
-            && restart_lock != Some(node.id)
+            && state.cluster.restart_lock(node.id).is_none()
             && !rejects_leaders(node.id)
     };
     let fit: Vec<&Node> = state.nodes.values().filter(fit).collect();
@@ -179,11 +174,10 @@ fn transfer_reason(
     is_eligible: bool,
 ) -> Option<Reason> {
     let node = state.nodes.get(&from)?;
-    let restart_lock = state.cluster.restart_lock.as_ref();
     match node.state() {
         _ if is_eligible => Some(Reason::Load),
         _ if reports.evicts_leaders(from) => None,
-        _ if restart_lock.is_some_and(|lock| lock.node == from) => Some(Reason::Restart),
+        _ if state.cluster.restart_lock(from).is_some() => Some(Reason::Restart),
         NodeState::Up => Some(Reason::LeaderZones),
         NodeState::Draining | NodeState::Removed => Some(Reason::NodeDraining),
         NodeState::Joining | NodeState::Down => Some(Reason::NodeDown),

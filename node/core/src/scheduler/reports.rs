@@ -58,8 +58,8 @@ impl Reports {
         *self = Reports::default();
     }
 
-    /// Returns the ends of a broken link for which no node but `node` can be the relay.
-    pub fn link_that_needs(&self, node: u64, now_us: u64) -> Option<(u64, u64)> {
+    /// Returns the ends of a broken link for which only `nodes` can be the relay.
+    pub fn link_that_needs(&self, nodes: &[u64], now_us: u64) -> Option<(u64, u64)> {
         let is_recent = |id: &u64| {
             self.node(*id)
                 .is_some_and(|it| now_us < it.at_us + FRESH_US)
@@ -67,10 +67,10 @@ impl Reports {
         let others = || {
             self.broken_links
                 .iter()
-                .filter(|(id, _)| **id != node && is_recent(id))
+                .filter(|(id, _)| !nodes.contains(id) && is_recent(id))
         };
         let links = others().flat_map(|(a, peers)| peers.iter().map(move |b| (*a, *b)));
-        links.filter(|(_, b)| *b != node).find(|(a, b)| {
+        links.filter(|(_, b)| !nodes.contains(b)).find(|(a, b)| {
             let mut relays = others().filter(|(id, _)| *id != a && *id != b);
             !relays.any(|(_, broken)| !broken.contains(a) && !broken.contains(b))
         })
@@ -355,7 +355,7 @@ mod tests {
         }
         let only_voter = members[0].node;
         assert_eq!(under_replicated(&state), 1);
-        assert!(check_can_stop(&state, &all_healthy(&state), only_voter, 0).is_err());
+        assert!(check_can_stop(&state, &all_healthy(&state), only_voter, &[], 0).is_err());
     }
 
     #[test]

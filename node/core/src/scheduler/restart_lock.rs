@@ -48,18 +48,23 @@ fn describe(group: u64) -> String {
 }
 
 /// Checks that every group with a current or target replica on `node` keeps a quorum of healthy
-/// voters without it.
+/// voters without it and without the `other_holders` of the restart lock.
 ///
 /// # Errors
 /// Returns the reason for the first group that would lose its quorum, is in a joint configuration,
-/// or has no recent report. Also fails if other nodes reach each other only through `node`.
+/// or has no recent report. Also fails if other nodes reach each other only through these nodes.
 pub fn check_can_stop(
     state: &MetaState,
     reports: &Reports,
     node: u64,
+    other_holders: &[u64],
     now_us: u64,
 ) -> Result<(), Error> {
-    if let Some((a, b)) = reports.link_that_needs(node, now_us) {
+    let mut stopped = vec![node];
+    if !active(Mutant::RestartLockIgnoresHolders) {
+        stopped.extend(other_holders);
+    }
+    if let Some((a, b)) = reports.link_that_needs(&stopped, now_us) {
         return Err(Error::Relay(a, b));
     }
     let has_replica = |group: &&GroupRecord| members_and_target(group).any(|m| m.node == node);
@@ -67,18 +72,18 @@ pub fn check_can_stop(
     groups.try_for_each(|group| {
         let report = reports.fresh(group.id, now_us);
         let (_, report) = report.ok_or(Error::Unknown(group.id))?;
-        check_stop(state, group, report, node)
+        check_stop(state, group, report, &stopped)
     })
 }
 
 /// Returns the nodes that cannot be stopped safely.
 pub fn unstoppable_nodes(state: &MetaState, reports: &Reports, now_us: u64) -> BTreeSet<u64> {
-    let is_relay = |node: &u64| reports.link_that_needs(*node, now_us).is_some();
+    let is_relay = |node: &u64| reports.link_that_needs(&[*node], now_us).is_some();
     let mut needed: BTreeSet<u64> = state.nodes.keys().copied().filter(is_relay).collect();
     for group in state.groups.values() {
         let report = reports.fresh(group.id, now_us).map(|(_, report)| report);
         for node in members_and_target(group).map(|m| m.node) {
-            let can_stop = report.is_some_and(|r| check_stop(state, group, r, node).is_ok());
+            let can_stop = report.is_some_and(|r| check_stop(state, group, r, &[node]).is_ok());
             if !can_stop {
                 needed.insert(node);
             }
@@ -91,13 +96,13 @@ fn members_and_target(group: &GroupRecord) -> impl Iterator<Item = &Member> {
     group.members.iter().chain(&group.target)
 }
 
-/// Checks that a group keeps a quorum of healthy voters without `node`, both with its current
-/// members and with its target, because a move may complete at any moment.
+/// Checks that a group keeps a quorum of healthy voters without the `stopped` nodes, both with its
+/// current members and with its target, because a move may complete at any moment.
 fn check_stop(
     state: &MetaState,
     group: &GroupRecord,
     report: &GroupReport,
-    node: u64,
+    stopped: &[u64],
 ) -> Result<(), Error> {
     if report.joint {
         return Err(Error::Changing(group.id));
@@ -114,7 +119,7 @@ fn check_stop(
     {
         let quorum = leaderless.replication.r.max(leaderless.replication.w) as usize;
         let sets = [&group.members, &group.target].into_iter();
-        let stays = |m: &&Member| m.node != node && will_be(m);
+        let stays = |m: &&Member| !stopped.contains(&m.node) && will_be(m);
         let left = sets.filter(|set| !set.is_empty());
         let left = left.map(|set| set.iter().filter(stays).count()).min();
         return match left.filter(|left| *left < quorum) {
@@ -126,19 +131,21 @@ fn check_stop(
             None => Ok(()),
         };
     }
-    keeps_quorum(group.id, &report.members, node, is_healthy)?;
-    keeps_quorum(group.id, &group.target, node, will_be)
+    keeps_quorum(group.id, &report.members, stopped, is_healthy)?;
+    keeps_quorum(group.id, &group.target, stopped, will_be)
 }
 
 fn keeps_quorum(
     group: u64,
     members: &[Member],
-    node: u64,
+    stopped: &[u64],
     is_healthy: impl Fn(&Member) -> bool,
 ) -> Result<(), Error> {
     let voters = || members.iter().filter(|m| m.role() == Role::Voter);
     let quorum = voters().count() / 2 + 1;
-    let left = voters().filter(|m| m.node != node && is_healthy(m)).count();
+    let left = voters()
+        .filter(|m| !stopped.contains(&m.node) && is_healthy(m))
+        .count();
     if members.is_empty() || left >= quorum || active(Mutant::RestartLockBelowQuorum) {
         Ok(())
     } else {
@@ -201,6 +208,8 @@ pub fn check_no_replicas(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::meta::leaderless::LeaderlessTable;
+    use crate::meta::records::Table;
     use crate::meta::wire::NodeReport;
     use crate::scheduler::fixtures::{cluster, with_partitions};
 
@@ -222,7 +231,7 @@ mod tests {
         group.members = vec![member(1, 11), member(3, 13), member(5, 15)];
         group.target = vec![member(1, 11), member(3, 13), member(2, 12)];
         let can_stop = |healthy: &[u64], node| {
-            check_stop(&state, group, &report(group, healthy), node).is_ok()
+            check_stop(&state, group, &report(group, healthy), &[node]).is_ok()
         };
         let all = [11, 13, 15];
         assert!([1, 2, 3, 5].iter().all(|node| can_stop(&all, *node)));
@@ -234,8 +243,33 @@ mod tests {
     }
 
     #[test]
+    fn a_leaderless_table_needs_its_quorum_without_all_holders() {
+        let mut state = with_partitions(cluster(3), 1);
+        let mut leaderless = Box::<LeaderlessTable>::default();
+        (leaderless.replication.r, leaderless.replication.w) = (2, 2);
+        let table = Table {
+            id: 1,
+            leaderless: Some(leaderless),
+            ..Default::default()
+        };
+        state.tables.insert(1, table);
+        let group = &state.groups[&10];
+        let report = GroupReport {
+            members: group.members.clone(),
+            healthy: group.members.iter().map(|m| m.replica).collect(),
+            ..Default::default()
+        };
+        assert_eq!(check_stop(&state, group, &report, &[1]), Ok(()));
+        let both = check_stop(&state, group, &report, &[1, 2]);
+        assert!(
+            matches!(both, Err(Error::Table { left: 1, .. })),
+            "{both:?}"
+        );
+    }
+
+    #[test]
     fn the_only_relay_of_a_broken_link_is_needed() {
-        let needed = |nodes: u64| -> Vec<u64> {
+        let needed = |nodes: u64, holders: &[u64]| -> Vec<u64> {
             let (state, mut reports) = (cluster(nodes), Reports::default());
             for node in 1..=nodes {
                 let report = NodeReport {
@@ -245,12 +279,14 @@ mod tests {
                 };
                 reports.record(report, &state, 0);
             }
-            let is_relay =
-                |node: &u64| check_can_stop(&state, &reports, *node, 0) == Err(Error::Relay(2, 3));
+            let is_relay = |node: &u64| {
+                check_can_stop(&state, &reports, *node, holders, 0) == Err(Error::Relay(2, 3))
+            };
             (1..=nodes).filter(is_relay).collect()
         };
-        assert_eq!(needed(3), [1]);
-        assert_eq!(needed(4), [0; 0]);
+        assert_eq!(needed(3, &[]), [1]);
+        assert_eq!(needed(4, &[]), [0; 0]);
+        assert_eq!(needed(4, &[4]), [1], "the other relay is restarting");
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::{Error, ObservedCluster};
 /// An operation that the user requests. Nodes are identified by name or ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Restart the given node, or all nodes one at a time.
+    /// Restart the given node, or all nodes.
     Restart(Option<String>),
     /// Move all replicas off the node and keep it empty.
     Drain(String),

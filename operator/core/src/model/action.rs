@@ -48,6 +48,8 @@ pub enum Action {
         revision: String,
         /// See [`Action::Start`].
         drain_seconds: u32,
+        /// Whether the node joins another one that is restarting.
+        is_concurrent: bool,
     },
     /// Deletes the objects of a removed node.
     Forget {

@@ -40,6 +40,8 @@ pub struct Cluster {
     pub repair_after: Duration,
     /// Whether a planned restart may cost a Raft group its quorum.
     pub allow_unavailable: bool,
+    /// How many nodes of one zone may restart at the same time.
+    pub max_concurrent_restarts: u32,
     /// Whether the disks of removed nodes are deleted.
     pub deletes_disks: bool,
     /// The limit for automatic volume growth, if that is enabled.

@@ -65,6 +65,9 @@ pub fn validate(object: &KvCluster, defaults: Defaults) -> Result<Cluster, Error
         allow_unavailable: disruption
             .and_then(|disruption| disruption.allow_unavailable)
             .unwrap_or(false),
+        max_concurrent_restarts: disruption
+            .and_then(|disruption| disruption.max_concurrent_restarts)
+            .map_or(1, count),
         deletes_disks: policy == Some(StoragePolicy::Delete),
         disk_limit_bytes: growth.and_then(|growth| growth.limit.get()),
         access: AccessPolicy::of(spec, defaults),
@@ -222,6 +225,7 @@ mod tests {
                 drain_seconds,
                 repair_after,
                 allow_unavailable,
+                max_concurrent_restarts,
                 deletes_disks,
                 disk_limit_bytes,
                 access,
@@ -235,6 +239,7 @@ mod tests {
                 workload,
             } = valid("nodes: 5", defaults);
             assert!(!is_paused && !hibernates);
+            assert_eq!(max_concurrent_restarts, 1);
             assert_eq!(
                 (nodes, given, names_zones),
                 (5, zones.into_iter().map(String::from).collect(), false)

@@ -1,4 +1,7 @@
 //! The `PodDisruptionBudget`: how many pods evictions must leave running.
+//!
+//! The budget never allows more than one eviction, even if several nodes may restart together. It
+//! cannot name a zone, so a second eviction could stop another replica of the same partition.
 
 use kv_proto::admin::{GetClusterResponse, MembershipState, Node};
 
@@ -7,7 +10,7 @@ use crate::model::{NodeObject, Phase};
 
 /// Whether the restart lock is held for the current incarnation of a node.
 fn is_restart_locked(known: &GetClusterResponse, now_ms: u64) -> bool {
-    known.restart_lock.as_ref().is_some_and(|restart_lock| {
+    known.restart_locks.iter().any(|restart_lock| {
         let mut nodes = known.nodes.iter();
         restart_lock.expires_ms > now_ms
             && nodes.any(|node| {
@@ -212,7 +215,7 @@ mod tests {
             (restart_lock(2, 1), budget(3, true)),
             (restart_lock(3, 0), budget(3, true)),
         ] {
-            known.restart_lock = Some(restart_lock);
+            known.restart_locks = vec![restart_lock];
             assert_eq!(weak(&known), expected);
         }
     }

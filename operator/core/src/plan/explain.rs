@@ -48,6 +48,7 @@ pub fn step(input: &PlanInput<'_>, plan: &Plan, step: &Step) -> Option<Event> {
             id,
             incarnation,
             revision,
+            is_concurrent: _,
         } => {
             let reason = why_restarted(input, *id, *incarnation, revision);
             on(id, Kind::NodeRestarted, "restarting", &reason)

@@ -23,7 +23,7 @@ pub struct Preview {
     pub join: Vec<JoiningNode>,
     /// The names of the nodes that would leave.
     pub leave: Vec<String>,
-    /// The names of the nodes that would restart, one at a time.
+    /// The names of the nodes that would restart.
     pub restart: Vec<String>,
     /// The restarts that would wait for a maintenance window.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,4 @@
-//! Rolling restarts. The cluster's restart lock lets one node restart at a time.
+//! Rolling restarts. A node restarts only while it holds the cluster's restart lock.
 //!
 //! ```text
 //! outdated ─► request the lock ─granted─► stop ─► start with the new revision ─► caught up
@@ -11,6 +11,10 @@
 //! leader releases it once the node's peers see that it has caught up, which is later than the node
 //! reports ready. The operator releases only the lock of a node that has left. A node that is
 //! already down starts with the current revision, so a corrected spec takes effect at once.
+//!
+//! While a holder is stopping, other nodes of its zone may join it, up to
+//! `spec.disruption.maxConcurrentRestarts`. A node joins only once another node of its group has
+//! proven the template, so the first node restarts alone.
 //!
 //! Outside maintenance windows, the lock is requested only for restarts that an administrator
 //! requested or that already hold it.
@@ -35,17 +39,19 @@ const UNRESPONSIVE_AFTER_MS: u64 = 30_000;
 /// How long a starting node may replay its log before it must respond.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Plans the next restart.
+/// Plans the next restarts.
 pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
-    if let Some(restart_lock) = &context.known.restart_lock {
+    let limit = context.input.cluster.max_concurrent_restarts;
+    plan.concurrent_restarts = (limit > 1).then_some(limit);
+    for restart_lock in &context.known.restart_locks {
         let id = NodeId(restart_lock.node_id);
-        if restart_lock.node_id != 0 && !context.nodes.contains_key(&id) {
+        if !context.nodes.contains_key(&id) {
             plan.steps.push(Step::ReleaseRestartLock {
                 id,
                 incarnation: restart_lock.incarnation,
             });
         }
-        if restart_lock.node_id != 0 && restart_lock.expires_ms > context.input.now_ms {
+        if restart_lock.expires_ms > context.input.now_ms {
             plan.activity = Some(Activity::Restarting);
         }
     }
@@ -54,19 +60,15 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
         return;
     };
     plan.activity = Some(Activity::Restarting);
-    // No other node restarts while one is unresponsive. Otherwise the holder of the lock goes
-    // first, so that the lock does not expire.
+    // No other node restarts while one is unresponsive. Otherwise a holder of the lock goes
+    // first, so that its lock does not expire.
     let unresponsive = outdated
         .iter()
         .copied()
         .filter(|&id| is_unresponsive(context, id));
     let unresponsive = unresponsive.min_by_key(|&id| !is_requested(context, id));
-    let restart_lock = context
-        .known
-        .restart_lock
-        .as_ref()
-        .map(|restart_lock| NodeId(restart_lock.node_id));
-    let restart_lock = restart_lock.filter(|id| outdated.contains(id));
+    let locks = context.known.restart_locks.iter();
+    let restart_lock = { locks.map(|lock| NodeId(lock.node_id)) }.find(|id| outdated.contains(id));
     let incompatible = outdated.iter().copied().find(|id| {
         let object = context.nodes[id].object;
         context.input.view.incompatible.contains_key(id)
@@ -76,12 +78,25 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
     let failing = outdated.iter().copied().find(|id| unready.contains(id));
     let id = unresponsive.or(incompatible).or(restart_lock).or(failing);
     let id = id.unwrap_or(first);
-    let others_are_up = context.membership.keep.keys().all(|&other| {
-        let has_failing_sidecar = unready.contains(&other) && !outdated.contains(&other);
-        other == id
-            || (is_ready(context, other) && !has_failing_sidecar)
-            || (is_unschedulable(context, other) && may_pass_unschedulable(context, id))
-    });
+    // Whether all nodes but `restarting` are up, as far as the restart of `id` requires.
+    let are_up_except = |id: NodeId, restarting: &[NodeId]| {
+        context.membership.keep.keys().all(|&other| {
+            let has_failing_sidecar = unready.contains(&other) && !outdated.contains(&other);
+            restarting.contains(&other)
+                || (is_ready(context, other) && !has_failing_sidecar)
+                || (is_unschedulable(context, other) && may_pass_unschedulable(context, id))
+        })
+    };
+    if limit > 1 && unresponsive.or(incompatible).is_none() {
+        let holders = holders(context);
+        let mut joining = joining(context, &holders, &outdated, &unready);
+        joining.retain(|&id| are_up_except(id, &holders));
+        if !joining.is_empty() {
+            let steps = joining.into_iter().map(|id| step(context, id, true));
+            plan.steps.extend(steps);
+            return;
+        }
+    }
     let is_wanted = is_requested(context, id) || is_corrected(context, id);
     if unresponsive.is_some() {
         let name = context.name(id);
@@ -107,28 +122,82 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
     // A node that was already restarted has until its lock expires to come back.
     let is_forced = incompatible == Some(id)
         || (unresponsive.is_some() && is_wanted && !holds_lock(context, id));
-    if !is_forced && !is_old_incarnation_running(context, id) {
+    if !is_forced && !is_registered_process_running(context, id) {
         return;
     }
     // An unresponsive node does not wait for the others, or two such nodes would block each other.
     // The lock alone decides whether it can be spared.
-    if is_forced || others_are_up {
-        // Use the node's future group. Its object may still name the previous one.
-        let group = context.membership.keep.get(&id);
-        let group = group.and_then(|group| context.input.cluster.group(group));
-        plan.steps.push(Step::Restart {
-            id,
-            incarnation: context.nodes[&id].member.incarnation,
-            revision: group
-                .map(|group| group.revision.clone())
-                .unwrap_or_default(),
-        });
+    if is_forced || are_up_except(id, &[id]) {
+        plan.steps.push(step(context, id, false));
     } else {
         let name = context.name(id);
         plan.waiting.push(format!(
             "{name} will be restarted once all other nodes are up"
         ));
     }
+}
+
+fn step(context: &PlanContext<'_>, id: NodeId, is_concurrent: bool) -> Step {
+    // Use the node's future group. Its object may still name the previous one.
+    let group = context.membership.keep.get(&id);
+    let group = group.and_then(|group| context.input.cluster.group(group));
+    Step::Restart {
+        id,
+        incarnation: context.nodes[&id].member.incarnation,
+        revision: group
+            .map(|group| group.revision.clone())
+            .unwrap_or_default(),
+        is_concurrent,
+    }
+}
+
+/// Returns the nodes whose restart locks have not expired.
+fn holders(context: &PlanContext<'_>) -> Vec<NodeId> {
+    let locks = context.known.restart_locks.iter();
+    let held = locks.filter(|lock| lock.expires_ms > context.input.now_ms);
+    held.map(|lock| NodeId(lock.node_id)).collect()
+}
+
+/// Returns the outdated nodes that may join a holder of the lock whose process has been told to
+/// stop. That holder has used up the disruption budget, so nothing else can evict a pod meanwhile.
+fn joining(
+    context: &PlanContext<'_>,
+    holders: &[NodeId],
+    outdated: &[NodeId],
+    unready: &BTreeSet<NodeId>,
+) -> Vec<NodeId> {
+    let zone = holders.iter().find_map(|id| {
+        let entry = context.nodes.get(id)?;
+        let is_stopping = entry.object?.phase != Phase::Running && holds_lock(context, *id);
+        is_stopping.then_some(&entry.member.zone)
+    });
+    let keep = &context.membership.keep;
+    let is_proof = |id: NodeId| !unready.contains(&id) && has_proven_template(context, id);
+    let proofs = keep.iter().filter(|(id, _)| is_proof(**id));
+    let proven_groups: BTreeSet<_> = proofs.map(|(_, group)| group).collect();
+    let may_join = |id: &NodeId| {
+        zone == Some(&context.nodes[id].member.zone)
+            && proven_groups.contains(&keep[id])
+            && is_registered_process_running(context, *id)
+    };
+    // A holder still runs if the operator has failed to stop it.
+    let (mut joining, new): (Vec<NodeId>, Vec<NodeId>) = { outdated.iter().copied() }
+        .filter(may_join)
+        .partition(|id| holders.contains(id));
+    let limit = usize::try_from(context.input.cluster.max_concurrent_restarts).unwrap_or(1);
+    joining.extend(new.into_iter().take(limit.saturating_sub(holders.len())));
+    joining
+}
+
+/// Whether a node runs what the nodes of its group would start with now, and has caught up.
+fn has_proven_template(context: &PlanContext<'_>, id: NodeId) -> bool {
+    let resources = context.input.inventory.resources.as_ref();
+    is_ready(context, id)
+        && !is_outdated(context, id)
+        && resources.is_none_or(|resources| !resources.stale_pods.contains_key(&id))
+        // Metadata from before the node's restart may not show its lock.
+        && is_registered_process_running(context, id)
+        && { context.known.restart_locks.iter() }.all(|lock| lock.node_id != id.0)
 }
 
 /// Returns the nodes whose pods are not ready, if the spec has sidecars. A failing sidecar takes a
@@ -170,8 +239,7 @@ pub(super) fn waits_for_window(context: &PlanContext<'_>, id: NodeId) -> bool {
 
 /// Whether the node's current incarnation holds the restart lock.
 fn holds_lock(context: &PlanContext<'_>, id: NodeId) -> bool {
-    let restart_lock = context.known.restart_lock.as_ref();
-    restart_lock.is_some_and(|restart_lock| {
+    context.known.restart_locks.iter().any(|restart_lock| {
         restart_lock.node_id == id.0
             && restart_lock.expires_ms > context.input.now_ms
             && restart_lock.incarnation == context.nodes[&id].member.incarnation
@@ -189,11 +257,11 @@ pub(super) fn outdated(context: &PlanContext<'_>) -> Vec<NodeId> {
         .collect()
 }
 
-/// Whether the incarnation that must be restarted is the one that is running. A process that has
-/// just started has not registered yet, and must not be mistaken for it. A node that another group
-/// has adopted restarts only once its object names that group, because the object determines its
+/// Whether the incarnation in the metadata is the one that is running. A process that has just
+/// started has not registered yet, and must not be mistaken for it. A node that another group has
+/// adopted restarts only once its object names that group, because the object determines its
 /// revision.
-fn is_old_incarnation_running(context: &PlanContext<'_>, id: NodeId) -> bool {
+fn is_registered_process_running(context: &PlanContext<'_>, id: NodeId) -> bool {
     let entry = &context.nodes[&id];
     let group = context.membership.keep.get(&id);
     let is_running = entry.object.is_some_and(|object| {
@@ -398,7 +466,7 @@ mod tests {
             cluster: Some(GetClusterResponse {
                 nodes: nodes().map(member).collect(),
                 replication_factor: 3,
-                restart_lock,
+                restart_locks: Vec::from_iter(restart_lock),
                 ..GetClusterResponse::default()
             }),
             ..ClusterView::default()

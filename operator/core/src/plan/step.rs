@@ -56,6 +56,8 @@ pub enum Step {
         incarnation: u64,
         /// The revision with which the node starts again.
         revision: String,
+        /// Whether the node joins another one that is restarting.
+        is_concurrent: bool,
     },
     /// Releases the restart lock of a node that has left.
     ReleaseRestartLock {
@@ -134,6 +136,8 @@ pub struct Plan {
     pub volume_deleted: Vec<NodeId>,
     /// The kind of change in progress.
     pub activity: Option<Activity>,
+    /// How many nodes may restart at the same time, if that is more than one.
+    pub concurrent_restarts: Option<u32>,
     /// The names of the joining nodes.
     pub joining: Vec<String>,
     /// The names of the leaving nodes.

@@ -207,12 +207,14 @@ async fn run<P: Platform, D: DataPlane>(
             request,
             revision,
             drain_seconds,
+            is_concurrent,
             advice,
         } => {
             let action = Action::Restart {
                 id: *id,
                 revision: revision.clone(),
                 drain_seconds: *drain_seconds,
+                is_concurrent: *is_concurrent,
             };
             if active(Mutant::SkipsRestartLock) {
                 return act(platform, &action, true).await;

@@ -44,6 +44,8 @@ pub enum Task {
         revision: String,
         /// How long the node keeps serving after it is told to stop.
         drain_seconds: u32,
+        /// Whether the node joins another one that is restarting.
+        is_concurrent: bool,
         /// Advice for the administrator if the lock can never be granted.
         advice: Option<&'static str>,
     },
@@ -134,7 +136,8 @@ fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Erro
             id,
             incarnation,
             revision,
-        } => restart(cluster, id, incarnation, revision),
+            is_concurrent,
+        } => restart(cluster, id, incarnation, revision, is_concurrent),
         Step::Configure(settings) => Task::Call(Call::Configure(ConfigureRequest {
             settings: Some(settings),
         })),
@@ -173,7 +176,13 @@ fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Erro
     })
 }
 
-fn restart(cluster: &Cluster, id: NodeId, incarnation: u64, revision: String) -> Task {
+fn restart(
+    cluster: &Cluster,
+    id: NodeId,
+    incarnation: u64,
+    revision: String,
+    is_concurrent: bool,
+) -> Task {
     let ttl = RESTART_LOCK_TTL + Duration::from_secs(u64::from(cluster.drain_seconds));
     let request = AcquireRestartLockRequest {
         node_id: id.0,
@@ -181,6 +190,12 @@ fn restart(cluster: &Cluster, id: NodeId, incarnation: u64, revision: String) ->
         ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
         reason: "the operator is restarting it".to_owned(),
         allow_unavailable: cluster.allow_unavailable,
+        // Any other restart may be the first with a new template, so it waits for all holders.
+        max_holders: if is_concurrent {
+            cluster.max_concurrent_restarts
+        } else {
+            1
+        },
     };
     // With fewer than three replicas, a Raft group loses its quorum when any member stops.
     let is_never_spared = cluster.replication_factor() < 3 && !cluster.allow_unavailable;
@@ -189,6 +204,7 @@ fn restart(cluster: &Cluster, id: NodeId, incarnation: u64, revision: String) ->
         request,
         revision,
         drain_seconds: cluster.drain_seconds,
+        is_concurrent,
         advice: is_never_spared.then_some(
             "with fewer than three replicas, a restart makes partitions unavailable; set \
              spec.disruption.allowUnavailable: true to allow it",

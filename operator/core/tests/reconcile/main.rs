@@ -195,10 +195,7 @@ impl World {
             }
             Action::Stop(id) | Action::Restart { id, .. } => {
                 let peer = &self.model.nodes[&id.0];
-                let holds_restart_lock = self
-                    .model
-                    .restart_lock
-                    .is_some_and(|(node, _, _)| node == id.0);
+                let holds_restart_lock = self.model.restart_locks.contains_key(&id.0);
                 assert!(
                     peer.state == MemberState::Removed
                         || self.model.is_done(id.0)
@@ -568,6 +565,13 @@ fn spec(nodes: i32) -> KvClusterSpec {
     }
 }
 
+fn concurrent_restarts(limit: i32) -> kv_crd::Disruption {
+    kv_crd::Disruption {
+        allow_unavailable: None,
+        max_concurrent_restarts: Some(limit),
+    }
+}
+
 fn group(name: &str, count: Option<i32>, weight: Option<i32>) -> NodeGroup {
     NodeGroup {
         name: name.into(),
@@ -592,9 +596,10 @@ fn specs() -> impl Strategy<Value = KvClusterSpec> {
         zones,
         groups,
         restarted,
+        prop::option::of(1_i32..4),
     )
         .prop_map(
-            |(nodes, factor, zones, groups, restarted_at)| KvClusterSpec {
+            |(nodes, factor, zones, groups, restarted_at, restarts)| KvClusterSpec {
                 nodes,
                 replication_factor: factor.map(|factor| factor.min(nodes)),
                 zones: zones.map(|zones| zones.into_iter().map(String::from).collect()),
@@ -605,6 +610,7 @@ fn specs() -> impl Strategy<Value = KvClusterSpec> {
                     ]
                 }),
                 restarted_at,
+                disruption: restarts.map(concurrent_restarts),
                 ..KvClusterSpec::default()
             },
         )
@@ -662,7 +668,7 @@ proptest! {
             prop_assert!(!holds(&status.conditions, ConditionType::DataLost));
         }
         // A restart with a single replica causes unavailability, so it must be allowed explicitly.
-        run.object.spec.disruption = Some(kv_crd::Disruption { allow_unavailable: Some(true) });
+        run.object.spec.disruption.get_or_insert_default().allow_unavailable = Some(true);
         let status = run.reconcile_times(120);
         if let Err(why) = run.check_converged(&status) {
             prop_assert!(false, "{why}\n{:?}\n{:#?}", run.object.spec, run.shared.get().model.reply().nodes);

@@ -31,7 +31,7 @@ fn restarts_one_node_at_a_time() {
         .map(|peer| peer.incarnation)
         .collect();
     assert_eq!(incarnations, [2, 2, 2]);
-    assert!(run.shared.get().model.restart_lock.is_none());
+    assert!(run.shared.get().model.restart_locks.is_empty());
 }
 
 #[test]
@@ -56,6 +56,76 @@ fn waits_for_the_previous_node_to_catch_up() {
     let status = run.reconcile_times(20);
     run.check_converged(&status).expect("rolled");
     assert_eq!(run.incarnations(), [2, 2, 2]);
+}
+
+/// Returns a cluster of twelve nodes in three zones, of which three may restart together.
+fn twelve_nodes() -> Run {
+    let mut run = Run::new(KvClusterSpec {
+        disruption: Some(concurrent_restarts(3)),
+        ..spec(12)
+    });
+    run.reconcile_times(10);
+    run
+}
+
+fn restart_all(run: &mut Run) {
+    run.apply(KvClusterSpec {
+        restarted_at: Some("now".into()),
+        ..run.object.spec.clone()
+    });
+}
+
+fn holders(run: &Run) -> Vec<u64> {
+    let world = run.shared.get();
+    world.model.restart_locks.keys().copied().collect()
+}
+
+/// Returns a cluster in which node 1 has proven the new revision, and node 2 has just stopped.
+fn stopping_the_second_node() -> Run {
+    let mut run = twelve_nodes();
+    restart_all(&mut run);
+    let has_stopped = (0..10).any(|_| {
+        run.reconcile();
+        holders(&run) == [2]
+    });
+    assert!(has_stopped);
+    run
+}
+
+#[test]
+fn restarts_nodes_of_one_zone_together() {
+    let mut run = stopping_the_second_node();
+    run.shared.get().model.behind.extend([2, 5, 8]);
+    let status = run.reconcile();
+    let message = "restarting up to 3 nodes of one zone at a time";
+    assert_eq!(progressing(&status), ("Restarting", message));
+    for _ in 0..5 {
+        let status = run.reconcile();
+        assert_eq!(holders(&run), [2, 5, 8]);
+        assert!(holds(&status.conditions, ConditionType::Ready));
+        assert!(!holds(&status.conditions, ConditionType::Degraded));
+    }
+    run.shared.get().model.behind.clear();
+    run.reconcile_times(30);
+    assert_eq!(run.incarnations(), [2; 12]);
+}
+
+#[test]
+fn the_first_node_restarts_alone_until_it_has_caught_up() {
+    let mut run = twelve_nodes();
+    run.shared.get().model.behind.insert(1);
+    restart_all(&mut run);
+    run.reconcile_times(20);
+    assert_eq!(run.incarnations()[0], 2);
+    assert_eq!(run.incarnations()[1..], [1; 11]);
+}
+
+#[test]
+fn no_node_joins_a_restart_while_another_is_not_responding() {
+    let mut run = stopping_the_second_node();
+    run.shared.get().silent = Some(NodeId(12));
+    run.reconcile_times(10);
+    assert_eq!(run.incarnations()[2..], [1; 10]);
 }
 
 /// The restart may lower the other nodes' resource requests, and so make room for the new node.
@@ -144,7 +214,7 @@ fn finishes_only_the_current_node_after_the_window_closes() {
     run.shared.get().deliveries = vec![Delivery::Failed, Delivery::Done];
     run.reconcile();
     assert_eq!(run.incarnations(), [1, 1, 1]);
-    assert!(run.shared.get().model.restart_lock.is_some());
+    assert_eq!(run.shared.get().model.restart_locks.len(), 1);
     run.set_clock("2023-11-14T22:14:00Z");
     let status = run.reconcile_times(20);
     assert_eq!(run.incarnations(), [2, 1, 1]);
@@ -155,7 +225,7 @@ fn finishes_only_the_current_node_after_the_window_closes() {
             && message.contains("2023-11-15T22:13:00Z"),
         "{message}"
     );
-    assert!(run.shared.get().model.restart_lock.is_none());
+    assert!(run.shared.get().model.restart_locks.is_empty());
 }
 
 #[test]

@@ -43,6 +43,7 @@ fn changing_group_counts_causes_no_endless_replacement() {
     }
     run.object.spec.disruption = Some(kv_crd::Disruption {
         allow_unavailable: Some(true),
+        max_concurrent_restarts: None,
     });
     let status = run.reconcile_times(60);
     run.check_converged(&status).expect("three");

@@ -1,7 +1,7 @@
 //! Checks that the CEL and Rust versions of the `KvCluster` rules agree.
 
 use kv_crd::{
-    Auth, AuthMode, Background, Bytes, Capacity, Day, Growth, KvCluster, KvClusterSpec,
+    Auth, AuthMode, Background, Bytes, Capacity, Day, Disruption, Growth, KvCluster, KvClusterSpec,
     Maintenance, MaintenanceWindow, NodeGroup, Partitions, Rebalance, Repair, Scrub, Storage,
     TableLimit, Tls, Upgrade, regions, rules,
 };
@@ -426,6 +426,13 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
             rebalance: Some(Rebalance {
                 moves_per_node: Some(65),
                 ..Rebalance::default()
+            }),
+            ..base()
+        }),
+        alone(KvClusterSpec {
+            disruption: Some(Disruption {
+                max_concurrent_restarts: Some(0),
+                ..Disruption::default()
             }),
             ..base()
         }),

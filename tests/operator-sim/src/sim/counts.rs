@@ -22,7 +22,7 @@ macro_rules! counts {
 counts! {
     requests, writes, no_op_writes, status_writes, conflicts, real_conflicts, rejected, responses_lost, hung, watches,
     changes_late, changes_repeated, compactions, crashes, crashes_after_a_step, lease_changes, concurrent_operators, evictions,
-    evictions_blocked, pods_killed, processes_crashed, kube_nodes_disconnected, kube_nodes_reported_unknown, restart_locks_granted, restart_locks_denied, admin_calls_lost,
+    evictions_blocked, pods_killed, processes_crashed, kube_nodes_disconnected, kube_nodes_reported_unknown, restart_locks_granted, restart_locks_denied, concurrent_restarts, admin_calls_lost,
     scaled_out, scaled_in, scaling_reverted, restarts_requested, operators_upgraded, clusters_recreated, adopted, nodes_created,
     nodes_removed, nodes_marked_failed, volumes_retired, volumes_deleted, foreign_changes, peers_changed,
     backups_cancelled, backups_expired, restores_cancelled, keys_changed,

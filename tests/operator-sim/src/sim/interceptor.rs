@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kv_crd::KvCluster;
 use kv_operator_core::platform::kubernetes::names::RESTARTED_AT;
 use kv_ring::MemberState;
 use serde_json::Value;
@@ -229,13 +230,7 @@ impl OperatorInterceptor {
             |object: &Value| !object["metadata"]["labels"]["ringkv.dev/retired"].is_null();
         let is_destructive = match call.kind.plural {
             "pods" if ["delete", "evict"].contains(&call.verb) => {
-                return pod_stop_violation(
-                    state,
-                    id,
-                    before,
-                    call,
-                    cluster.metadata.uid.as_deref(),
-                );
+                return pod_stop_violation(state, id, before, call, &cluster);
             }
             "statefulsets" if call.verb == "delete" => true,
             "statefulsets" if state.suspension.may_stop_nodes() => false,
@@ -304,8 +299,9 @@ fn pod_stop_violation(
     id: u64,
     pod: &Value,
     call: &Call,
-    uid: Option<&str>,
+    cluster: &KvCluster,
 ) -> Option<String> {
+    let uid = &cluster.metadata.uid;
     let process = state.processes.get(&id)?;
     if process.pod_uid != pod["metadata"]["uid"] || !state.model.is_bootstrapped() || uid.is_none()
     {
@@ -326,13 +322,10 @@ fn pod_stop_violation(
             "node {id} is unreachable, but may still be running"
         ));
     }
-    let holds_restart_lock =
-        state
-            .model
-            .restart_lock
-            .is_some_and(|(node, incarnation, expires)| {
-                node == id && incarnation == peer.incarnation && expires > clock::now_ms()
-            });
+    let lock = state.model.restart_locks.get(&id);
+    let holds_restart_lock = lock.is_some_and(|&(incarnation, expires)| {
+        incarnation == peer.incarnation && expires > clock::now_ms()
+    });
     if !holds_restart_lock {
         return Some(format!("node {id} does not hold the restart lock"));
     }
@@ -348,11 +341,15 @@ fn pod_stop_violation(
         .copied()
         .filter(|other| *other != id && !up.contains(other))
         .collect();
-    if !others.is_empty() {
+    let disruption = cluster.spec.disruption.as_ref();
+    let limit = disruption.and_then(|it| usize::try_from(it.max_concurrent_restarts?).ok());
+    let in_other_zone = |other: &u64| state.model.nodes[other].zone != peer.zone;
+    if others.len() >= limit.unwrap_or(1) || others.iter().any(in_other_zone) {
         return Some(format!(
             "node {id} is stopped before {others:?} has recovered"
         ));
     }
+    state.counts.concurrent_restarts += u64::from(state.stopped.iter().any(|other| *other != id));
     state.stopped.insert(id);
     None
 }

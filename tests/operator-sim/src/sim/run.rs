@@ -259,6 +259,12 @@ impl Run {
         scenario::create_foreign_objects(&run.shared);
         run.shared.get().faults = faults;
         let mut spec = run.spec();
+        let restarts_zones = seed.is_multiple_of(5);
+        if restarts_zones {
+            spec["nodes"] = json!(9);
+            spec["zones"] = json!(["a", "b", "c"]);
+            spec["disruption"] = json!({"maxConcurrentRestarts": 2});
+        }
         if has_regions {
             regions::create_secrets(&run.shared);
             spec["regions"] = regions::draw(&run.shared);
@@ -270,6 +276,9 @@ impl Run {
         scenario::create_cluster(&run.shared, &spec);
         let first = run.shared.get().between(5_000, 60_000);
         run.advance(first).await;
+        if restarts_zones {
+            scenario::execute(&mut run, Event::Restart).await;
+        }
         let events = run.shared.get().between(2, EVENTS_MAX).as_millis();
         for _ in 0..events {
             let event: Event = scenario::draw(&run);

@@ -283,7 +283,9 @@ pub fn random_node(state: &mut super::state::State) -> Option<u64> {
 
 fn scale(shared: &Shared, by: i64) -> bool {
     let wanted = nodes(shared) + by;
-    (3..=6).contains(&wanted) && change(shared, &json!({"nodes": wanted}))
+    // Only the runs with concurrent restarts begin with more than six nodes.
+    let most = if nodes(shared) > 6 { 9 } else { 6 };
+    (3..=most).contains(&wanted) && change(shared, &json!({"nodes": wanted}))
 }
 
 fn kill_pod(shared: &Shared) {

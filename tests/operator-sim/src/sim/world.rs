@@ -317,17 +317,9 @@ pub fn tick_nodes(shared: &Shared) {
     let back: Vec<u64> = state.stopped.iter().copied().filter(is_back).collect();
     for id in back {
         // The node has not recovered while the process that holds the restart lock still runs.
-        let holds_restart_lock = state
-            .model
-            .restart_lock
-            .is_some_and(|(node, incarnation, _)| {
-                node == id
-                    && state
-                        .model
-                        .nodes
-                        .get(&id)
-                        .is_some_and(|peer| peer.incarnation == incarnation)
-            });
+        let lock = state.model.restart_locks.get(&id);
+        let holds_restart_lock = { lock.zip(state.model.nodes.get(&id)) }
+            .is_some_and(|(&(incarnation, _), peer)| peer.incarnation == incarnation);
         if !holds_restart_lock {
             state.stopped.remove(&id);
         }

@@ -213,7 +213,12 @@ impl World {
     pub fn new(options: Options) -> World {
         let mut random = Random::new(options.seed);
         let plan = plan(options.seed, &mut random.fork());
-        World::planned(options, plan, random)
+        // The simulated operator adds nodes to three zones.
+        let is_zoneless = options.seed % 10 == 7 && plan.operator_requests.is_empty();
+        let max_holders = 1 + u32::from(matches!(options.seed % 10, 7 | 8));
+        let mut world = World::planned(options, plan, random);
+        (world.restarts.is_zoneless, world.restarts.max_holders) = (is_zoneless, max_holders);
+        world
     }
 
     /// Creates a world for the growth scenario.

@@ -504,7 +504,6 @@ impl Control for NodeControl {
         let result = self
             .apply(topology::acquire_restart_lock(request, now_ms))
             .await;
-        let current = self.mailboxes.view().state.cluster.restart_lock.clone();
         let (given, why_not) = match result {
             Ok(_) => (true, String::new()),
             Err(ControlError::Rejected(why)) => (false, why),
@@ -513,7 +512,6 @@ impl Control for NodeControl {
         Ok(AcquireRestartLockResponse {
             granted: given,
             denial_reason: why_not,
-            restart_lock: current.map(topology::restart_lock_of),
         })
     }
 

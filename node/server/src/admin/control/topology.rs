@@ -171,11 +171,12 @@ pub fn acquire_restart_lock(request: admin::AcquireRestartLockRequest, now_ms: u
             reason: request.reason,
         },
         allow_unavailable: request.allow_unavailable,
-        now_ms,
+        max_holders: request.max_holders,
+        ..Default::default()
     })
 }
 
-pub fn restart_lock_of(restart_lock: RestartLock) -> admin::RestartLock {
+fn restart_lock_of(restart_lock: RestartLock) -> admin::RestartLock {
     admin::RestartLock {
         node_id: restart_lock.node,
         incarnation: restart_lock.incarnation,
@@ -248,7 +249,8 @@ pub fn add_group_status(
         state.cluster.replication_factor,
         state.cluster.settings.clone().unwrap_or_default(),
     ));
-    reply.restart_lock = state.cluster.restart_lock.clone().map(restart_lock_of);
+    let locks = state.cluster.restart_locks.iter().cloned();
+    reply.restart_locks = locks.map(restart_lock_of).collect();
     if let Some(scheduler_status) = scheduler_status {
         reply.moves_left = scheduler_status.moves_left(state, reply.moves_left);
         reply.under_replicated = scheduler_status.health.under_replicated;

@@ -113,7 +113,7 @@ fn reports_when_postponed_restarts_begin() {
 
     // Requested restarts and restarts in progress do not wait.
     fixture.operations.restart.insert(2, 1);
-    fixture.known.restart_lock = Some(RestartLock {
+    fixture.known.restart_locks.push(RestartLock {
         node_id: 1,
         incarnation: 1,
         expires_ms: fixture.now_ms + 1,

@@ -175,12 +175,12 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
 /// Whether a planned restart is in progress and all other nodes that hold data are serving. The
 /// restart lock expires, so a node that does not come back is still reported.
 fn is_only_restarting(inputs: &Inputs<'_>, facts: &Facts<'_>) -> bool {
-    inputs.restarting().is_some_and(|restarting| {
-        let mut others = facts.nodes.iter().filter(|node| node.id != restarting);
-        others.all(|node| {
+    let restarting = inputs.restarting();
+    let mut others = { facts.nodes.iter() }.filter(|node| !restarting.contains(&node.id));
+    !restarting.is_empty()
+        && others.all(|node| {
             matches!(node.state, NodeState::Up | NodeState::Draining) || !inputs.holds_data(node.id)
         })
-    })
 }
 
 /// Reports a node whose state in the metadata is unknown to this operator.

@@ -58,17 +58,13 @@ impl Inputs<'_> {
         self.member(id).is_some_and(is_gone)
     }
 
-    /// Returns the node that is being restarted as planned: the holder of the restart lock.
-    pub(super) fn restarting(&self) -> Option<u64> {
-        let lock = self
-            .observed
-            .view()
-            .cluster
-            .as_ref()?
-            .restart_lock
-            .as_ref()?;
+    /// Returns the nodes that are being restarted as planned: the holders of the restart lock.
+    pub(super) fn restarting(&self) -> Vec<u64> {
+        let known = self.observed.view().cluster.iter();
         let now_ms = u64::try_from(self.now.as_millisecond()).unwrap_or(0);
-        (lock.node_id != 0 && lock.expires_ms > now_ms).then_some(lock.node_id)
+        let locks = known.flat_map(|known| &known.restart_locks);
+        let held = locks.filter(|lock| lock.expires_ms > now_ms);
+        held.map(|lock| lock.node_id).collect()
     }
 
     /// Whether a node holds data. Without metadata, every node is assumed to.

@@ -76,6 +76,10 @@ pub fn step(plan: &Plan, view: &ClusterView) -> String {
     }
     parts.extend(plan.certificates.map(str::to_owned));
     if parts.is_empty() {
+        if let (Some(Activity::Restarting), Some(limit)) = (plan.activity, plan.concurrent_restarts)
+        {
+            return format!("restarting up to {limit} nodes of one zone at a time");
+        }
         let activity = describe_activity(plan);
         return match soak_end(plan) {
             Some(end) => format!(

@@ -75,7 +75,7 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Co
         return ConditionUpdate::no(Ready, Reason::Leaderless, message);
     }
     // A node that restarts transfers the leadership of the metadata, which delays no request.
-    let is_transfer = was_ready && inputs.restarting().is_some();
+    let is_transfer = was_ready && !inputs.restarting().is_empty();
     let lacks_metadata_leader = view
         .cluster
         .as_ref()
@@ -111,6 +111,7 @@ fn has_no_new_process(inputs: &Inputs<'_>) -> bool {
 
 /// Whether every partition has a quorum without the nodes that are not serving, wherever its
 /// replicas are: too few of those nodes are down, or too few of their zones, to hold a majority.
+/// Nodes that share the restart lock have passed the quorum check together.
 fn keeps_quorum(inputs: &Inputs<'_>, facts: &Facts<'_>) -> bool {
     let Some(known) = &inputs.observed.view().cluster else {
         return false;
@@ -129,7 +130,9 @@ fn keeps_quorum(inputs: &Inputs<'_>, facts: &Facts<'_>) -> bool {
     let zones: BTreeSet<&String> = holders.map(|member| &member.zone).collect();
     let zones_down: BTreeSet<&String> = down.iter().map(|member| &member.zone).collect();
     let spans_zones = zones.len() >= replicas && zones_down.len() <= tolerated;
-    !zones.is_empty() && (down.len() <= tolerated || spans_zones)
+    let restarting = inputs.restarting();
+    let share_lock = tolerated > 0 && down.iter().all(|member| restarting.contains(&member.id));
+    !zones.is_empty() && (down.len() <= tolerated || spans_zones || share_lock)
 }
 
 const fn is_serving(state: NodeState) -> bool {
@@ -148,7 +151,7 @@ fn leaderless(inputs: &Inputs<'_>, facts: &Facts<'_>, was_ready: bool) -> u64 {
         let object = observed.inventory().nodes.get(&NodeId(node.id));
         let uptime = object.and_then(|object| object.runs_for);
         is_serving(node.state)
-            && inputs.restarting() != Some(node.id)
+            && !inputs.restarting().contains(&node.id)
             && uptime.is_none_or(|uptime| uptime >= STARTUP)
     };
     let nodes = facts

@@ -246,6 +246,7 @@ impl KubernetesPlatform {
         id: NodeId,
         revision: &str,
         drain_seconds: u32,
+        is_concurrent: bool,
     ) -> Result<(), Error> {
         let Some(member) = self.set_up(id, revision, drain_seconds).await? else {
             return Ok(());
@@ -263,6 +264,11 @@ impl KubernetesPlatform {
         {
             self.stale_steps += 1;
             return Ok(());
+        }
+        // The first node has used up the budget. Relaxing it would let others evict a pod of any
+        // zone.
+        if is_concurrent {
+            return self.writer.delete(&*pod).await;
         }
         match self.writer.evict(&pod).await {
             // The budget is relaxed only after the restart lock has been observed.

@@ -159,7 +159,11 @@ impl Platform for KubernetesPlatform {
                 id,
                 revision,
                 drain_seconds,
-            } => self.restart(*id, revision, *drain_seconds).await,
+                is_concurrent,
+            } => {
+                self.restart(*id, revision, *drain_seconds, *is_concurrent)
+                    .await
+            }
             Action::Stop(id) => self.stop(*id).await,
             Action::Forget { id, deletes_disk } => self.forget(*id, *deletes_disk).await,
             Action::MarkFormed { initial_members } => self.mark_formed(initial_members).await,
