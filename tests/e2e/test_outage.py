@@ -1,5 +1,7 @@
 """Nodes that restart while the cluster metadata has no quorum."""
 
+import re
+import signal
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -97,9 +99,11 @@ def test_partitions_serve_after_restarts_without_a_metadata_quorum(cluster):
 def test_old_volume_is_rejected_while_all_metadata_voters_are_down(cluster):
     rides = cluster(nodes=6)
     voters, running = start_with_tables(rides)
+    # The snapshot pauses all nodes. With half of them down, none could then vouch for another.
+    restore = snapshot_volumes(rides)
+    time.sleep(2)
     kill(rides, voters)
     keys = readable(rides.client(running[0]), LEADERLESS, ITEMS)
-    restore = snapshot_volumes(rides)
     nodes = [restart(rides, name) for name in running]
     end = time.monotonic() + DETECTION_SECONDS
     while time.monotonic() < end:
@@ -123,3 +127,75 @@ def test_node_that_missed_the_replacement_of_a_table_learns_of_it_from_a_peer(cl
     kill(rides, voters)
     restart(rides, absent)
     assert rides.client(absent).describe_table(TableName=TABLE)["Table"]["TableId"] == new_id
+
+
+@pytest.mark.parametrize("absence", ["killed", "frozen"])
+def test_old_volume_does_not_serve_with_a_peer_that_was_absent(cluster, absence):
+    rides = cluster(nodes=6)
+    _, (outdated, absent, witness) = start_with_tables(rides)
+    restore = snapshot_volumes(rides)
+    if absence == "killed":
+        rides.kill_node(absent)
+    else:
+        rides.send_signal(absent, signal.SIGSTOP)
+    end = time.monotonic() + DETECTION_SECONDS
+    while time.monotonic() < end:
+        put_all(rides.client(witness, retries=5), TABLE, [key | {"new": {"BOOL": True}} for key in ITEMS])
+    kill(rides, [name for name in rides.names if name != absent])
+    restore([outdated])
+    if absence == "killed":
+        start_node(rides, absent)
+    else:
+        rides.send_signal(absent, signal.SIGCONT)
+    node = start_node(rides, outdated)
+    eventually("the node has decided", lambda: re.search("node_unconfirmed|node_unregistered|is an old copy", node.output()), 60)
+    assert readable(rides.client(absent), TABLE, ITEMS) == []
+    start_node(rides, witness)
+    assert node.wait(60) == WRONG_IDENTITY, node.output()
+
+
+def test_partitions_serve_after_all_remaining_nodes_restart_at_once(cluster):
+    rides = cluster(nodes=6)
+    voters, others = start_with_tables(rides)
+    running = [voters[2], *others]
+    kill(rides, voters[:2])
+    time.sleep(1)
+    before = readable(rides.client(running[0]), TABLE, ITEMS)
+    kill(rides, running)
+    for name in running:
+        start_node(rides, name)
+    eventually("the items are readable", lambda: readable(rides.client(running[0]), TABLE, before) == before, 60)
+
+
+def test_partitions_serve_after_overlapping_restarts_while_half_of_the_nodes_are_down(cluster):
+    rides = cluster(nodes=6)
+    voters, (first, *others) = start_with_tables(rides)
+    kill(rides, voters)
+    time.sleep(1)
+    before = readable(rides.client(first), TABLE, ITEMS)
+    rides.kill_node(first)
+    for name in 2 * others:
+        rides.kill_node(name)
+        start_node(rides, name)
+        # The node has its peers' marks by then, but does not serve yet.
+        time.sleep(2)
+    start_node(rides, first)
+    eventually("the items are readable", lambda: readable(rides.client(first), TABLE, before) == before, 60)
+
+
+@pytest.mark.parametrize("table", [TABLE, LEADERLESS])
+def test_table_keeps_its_name_while_a_majority_cannot_hear_of_its_deletion(cluster, table):
+    rides = cluster(nodes=6)
+    voters, others = start_with_tables(rides)
+    # Four of six nodes include two replicas of most partitions.
+    down = [voters[2], *others]
+    kill(rides, down)
+    client = rides.client(voters[0], retries=10)
+    client.delete_table(TableName=table)
+    eventually("the nodes count as down", lambda: len(find(rides, "node_down")) >= len(down), 60)
+    assert client.describe_table(TableName=table)["Table"]["TableStatus"] == "DELETING"
+    with pytest.raises(client.exceptions.ResourceInUseException):
+        client.create_table(TableName=table, BillingMode="PAY_PER_REQUEST", **ID_KEY)
+    for name in down:
+        start_node(rides, name)
+    client.get_waiter("table_not_exists").wait(TableName=table, WaiterConfig={"Delay": 1, "MaxAttempts": 60})

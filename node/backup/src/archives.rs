@@ -94,7 +94,7 @@ pub(crate) async fn step(
             .await?;
         write_checkpoint(host, state, archive, table, &survey).await?;
     }
-    Ok(if is_urgent || table.is_deleted() {
+    Ok(if is_urgent || table.is_closed() {
         2 * POLL
     } else {
         interval / SURVEYS_PER_INTERVAL
@@ -120,7 +120,7 @@ async fn write_checkpoint(
             .unwrap_or(table)
             .saved_definition(),
         // The partitions of a deleted table no longer count its items.
-        table_bytes: if table.is_deleted() {
+        table_bytes: if table.is_closed() {
             archive.table_bytes
         } else {
             survey.size().1

@@ -35,6 +35,7 @@
 //! | [`meta`] | The records of the cluster metadata, and the commands that change them. |
 //! | [`stored`] | The error for stored data that cannot be decoded. |
 //! | [`lease_read`] | Checks the lease of a strong read that bypasses the reactor. |
+//! | [`direct_read`] | Reads on this node or on a peer that pass no reactor. |
 //! | [`heat`] | Load measurement per partition. |
 //! | [`api`], [`tables`] | Re-exports of `kv-api`: requests, responses and table descriptions. |
 //! | [`store`] | The storage interfaces. |
@@ -48,6 +49,7 @@ mod changefeed;
 pub mod clock;
 pub mod consensus;
 mod context;
+pub mod direct_read;
 pub mod events;
 mod gateway;
 pub mod health;

@@ -43,6 +43,16 @@ mutants! {
     SkipsStartCheck,
     /// Sends its marks only to the metadata voters.
     MarksOnlyAtVoters,
+    /// Serves a peer's strongly consistent read like an eventually consistent one.
+    DirectReadNeedsNoLease,
+    /// Logs the changes of a transaction in one partition under the same key.
+    FinishesShareChangeKey,
+    /// Keeps the first entry for a row when it combines index updates, and not the newest.
+    CombinedUpdateKeepsFirstEntry,
+    /// Serves without a registration on the word of peers that were down.
+    TrustsAbsentPeers,
+    /// Frees the name of a table whose partitions may not know of its deletion.
+    DeletesWithoutPartitions,
     /// Acts on a new epoch of a leaderless partition before its view is on the disk.
     PublishesUnstoredEpoch,
     /// Replicates with a region that has started from older disks.

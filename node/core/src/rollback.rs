@@ -17,6 +17,10 @@
 //!   disk, and asks only those peers to register it.
 //! - Until then, its partitions also wait for [`OBJECTION_US`] after a peer's confirmation, so that
 //!   any other reachable node can reject the disk first.
+//! - They do not serve at all on the word of peers that may have missed the node's last marks. The
+//!   node needs a *witness*, which knows about the disk's own mark, and it must be *informed*.
+//! - A node is informed once it has received the marks of an informed peer, or of a majority of the
+//!   nodes. A restart, a pause or isolation ends that, because it may miss marks meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -41,6 +45,12 @@ const MARK_TICKS: u64 = 20;
 const RESEND_TICKS: u64 = 10 * MARK_TICKS;
 /// How long an unregistered node waits for a rejection before it serves partitions, in µs.
 const OBJECTION_US: u64 = 3_000_000;
+/// The most marks by which an attentive peer lags: one is not reported yet, and one is in flight.
+const LAG_MARKS: u64 = 2;
+/// A node that has not run for this long may have missed marks, in µs.
+const PAUSE_US: u64 = 4_000_000;
+/// Ticks between two requests for marks.
+const ASK_TICKS: u64 = 5;
 /// Ticks between two writes of the other nodes' marks.
 const STORE_TICKS: u64 = 10;
 /// The term of all entries in the log of marks.
@@ -103,6 +113,13 @@ pub(crate) struct RollbackCheck {
     /// When each node confirmed the disk, in monotonic µs. This node counts as confirming it at its
     /// start, but only if it has a stored view to serve from.
     confirmed_at_us: BTreeMap<NodeId, u64>,
+    /// Whether a peer has known one of the last marks that the disk had at the start.
+    has_witness: bool,
+    is_informed: bool,
+    /// The peers that have sent their marks since this node last stopped being informed.
+    informants: BTreeSet<NodeId>,
+    /// When this node was last known to run, in monotonic µs.
+    ran_at_us: u64,
 }
 
 impl RollbackCheck {
@@ -135,16 +152,29 @@ impl RollbackCheck {
 
     /// Returns the nodes with which the partitions may run without a registration.
     pub fn admitted_nodes(&self, cx: &Context) -> BTreeSet<NodeId> {
-        let is_allowed = self.confirmed_at_us.contains_key(&cx.config.node);
+        let is_allowed = self.confirmed_at_us.contains_key(&cx.config.node)
+            && (cx.serves_partitions()
+                || self.has_witness && self.is_informed
+                || active(Mutant::TrustsAbsentPeers));
         let confirmed = self.confirmed_at_us.iter();
         let admitted =
             confirmed.filter(|(_, at)| is_allowed && cx.now.mono_us >= *at + OBJECTION_US);
         admitted.map(|(node, _)| *node).collect()
     }
 
+    fn notice_absence(&mut self, cx: &Context) {
+        let ran_at_us = std::mem::replace(&mut self.ran_at_us, cx.now.mono_us);
+        if cx.health.is_isolated || cx.now.mono_us >= ran_at_us + PAUSE_US {
+            self.is_informed = false;
+            self.informants.clear();
+        }
+    }
+
     pub fn tick(&mut self, cx: &mut Context, meta_client: &MetadataClient) {
-        if !cx.registration.is_complete {
-            self.ask_peers(cx, meta_client);
+        self.notice_absence(cx);
+        let repeats = !self.is_informed && cx.ticks.is_multiple_of(ASK_TICKS);
+        if !cx.registration.is_complete || repeats {
+            self.ask_peers(cx, meta_client, repeats);
         }
         if cx.serves_partitions() && cx.ticks.is_multiple_of(MARK_TICKS) {
             self.advance(cx);
@@ -154,11 +184,13 @@ impl RollbackCheck {
         }
     }
 
-    fn ask_peers(&mut self, cx: &mut Context, meta_client: &MetadataClient) {
+    /// Asks the peers that have not confirmed the disk, or all peers if `repeats`.
+    fn ask_peers(&mut self, cx: &mut Context, meta_client: &MetadataClient, repeats: bool) {
         let mut peers = meta_client.leader_candidates(&cx.view);
         peers.extend(started_peers(cx).chain(cx.config.seeds.iter().copied()));
         peers.append(&mut self.ignored);
         peers.retain(|peer| !cx.is_confirmed_by(*peer));
+        peers.extend(started_peers(cx).filter(|_| repeats));
         for peer in peers {
             let nonce = cx.config.nonce;
             let check = PeerMessage::StartCheck(StartCheck { nonce });
@@ -235,10 +267,12 @@ impl RollbackCheck {
         }
     }
 
-    pub fn on_check(&self, cx: &mut Context, from: NodeId, check: StartCheck) {
+    pub fn on_check(&mut self, cx: &mut Context, from: NodeId, check: StartCheck) {
+        self.notice_absence(cx);
         let response = PeerMessage::StartCheckResponse(StartCheckResponse {
             nonce: check.nonce,
-            known: self.others.get(&from.0).copied(),
+            marks: self.others.values().copied().collect(),
+            is_informed: self.is_informed,
             clock: cx.config.health.clock.reading(cx.now.mono_us),
             revision: cx.view.revision(),
         });
@@ -251,11 +285,23 @@ impl RollbackCheck {
             return;
         }
         (cx.config.health.clock).observe(from, response.clock, None, cx.now.mono_us);
-        let known = response.known.filter(|it| it.nonce != cx.config.nonce);
+        if cx.view.state.is_loaded() {
+            self.notice_absence(cx);
+            self.on_marks(cx, &response.marks);
+            self.informants.insert(from);
+            self.is_informed |= response.is_informed || is_majority(cx, &self.informants);
+        }
+        if cx.registration.is_complete {
+            return;
+        }
+        let known = response.marks.iter().find(|it| it.node == cx.config.node.0);
+        let known = known.copied().filter(|it| it.nonce != cx.config.nonce);
         match known.filter(|known| known.is_after(&self.at_start)) {
             None => {
                 cx.registration.confirmed_by.insert(from);
                 self.confirmed_at_us.entry(from).or_insert(cx.now.mono_us);
+                let missed = marks_between(&known.unwrap_or_default(), &self.at_start);
+                self.has_witness |= missed <= LAG_MARKS;
             }
             Some(known) => cx.outbox.push(Output::Fatal(Fatal::DiskRolledBack(format!(
                 "node {from} has seen mark {} of node {}, but the disk has only mark {}",
@@ -271,6 +317,14 @@ fn is_written(mark: &DiskMark) -> bool {
     mark.is_after(&DiskMark::default())
 }
 
+/// Returns how many marks a node has at least written after `earlier`, up to `later`.
+fn marks_between(earlier: &DiskMark, later: &DiskMark) -> u64 {
+    match later.count.saturating_sub(earlier.count) {
+        0 => (later.unregistered_count).saturating_sub(earlier.unregistered_count),
+        registered => registered.saturating_add(later.unregistered_count),
+    }
+}
+
 fn describe(mark: &DiskMark) -> String {
     let (count, unregistered) = (mark.count, mark.unregistered_count);
     format!("{count}.{unregistered} (start {})", mark.incarnation)
@@ -280,6 +334,14 @@ fn started_peers(cx: &Context) -> impl Iterator<Item = NodeId> {
     let started = cx.view.state.nodes.values().filter(|it| it.incarnation > 0);
     let ids = started.map(|it| NodeId(it.id));
     ids.filter(|id| *id != cx.config.node && !cx.view.is_removed(*id))
+}
+
+/// Whether `peers` and this node are most of the nodes that have not failed.
+fn is_majority(cx: &Context, peers: &BTreeSet<NodeId>) -> bool {
+    let has_failed = |id: &NodeId| cx.view.node(*id).is_some_and(|it| it.failed);
+    let others = started_peers(cx).filter(|id| !has_failed(id));
+    let (inside, outside): (Vec<_>, Vec<_>) = others.partition(|id| peers.contains(id));
+    inside.len() + 1 > outside.len()
 }
 
 fn send_mark(cx: &mut Context, mark: DiskMark) {
@@ -333,15 +395,34 @@ mod tests {
             appends
         }
 
-        /// Returns whether a peer that knows the node's mark `known` confirms it.
-        fn is_confirmed(&mut self, known: Option<DiskMark>) -> bool {
-            let nonce = self.cx.config.nonce;
+        /// Gives the node a view with the nodes 1 to 6.
+        fn with_view(mut self) -> Node {
+            let mut state = crate::meta::fixtures::single_node_cluster();
+            for id in 1..=6 {
+                let record = crate::meta::records::Node {
+                    id,
+                    incarnation: 1,
+                    ..Default::default()
+                };
+                state.nodes.insert(id, record);
+            }
+            self.cx.view = self.cx.view.next(state, None).into();
+            self
+        }
+
+        fn hear(&mut self, peer: NodeId, mark: Option<DiskMark>, is_informed: bool) {
             let response = StartCheckResponse {
-                nonce,
-                known,
+                nonce: self.cx.config.nonce,
+                marks: Vec::from_iter(mark),
+                is_informed,
                 ..Default::default()
             };
-            self.check.on_response(&mut self.cx, PEER, response);
+            self.check.on_response(&mut self.cx, peer, response);
+        }
+
+        /// Returns whether a peer that knows the node's mark `known` confirms it.
+        fn is_confirmed(&mut self, known: Option<DiskMark>) -> bool {
+            self.hear(PEER, known, true);
             let last = self.cx.outbox.outputs.pop();
             let is_fatal = matches!(last, Some(Output::Fatal(Fatal::DiskRolledBack(_))));
             assert_ne!(is_fatal, self.check.admits(&self.cx, PEER));
@@ -395,17 +476,66 @@ mod tests {
 
     #[test]
     fn partitions_wait_for_objections_after_each_confirmation() {
-        let mut node = Node::start(MemoryLog::default(), 1, 11);
+        let mut node = Node::start(MemoryLog::default(), 1, 11).with_view();
         let admitted = |node: &mut Node, waits| {
             node.cx.now.mono_us = waits * OBJECTION_US;
             node.check.admitted_nodes(&node.cx).len()
         };
         assert_eq!(admitted(&mut node, 1), 0);
         assert!(node.is_confirmed(None));
-        assert_eq!(admitted(&mut node, 9), 0, "it has no view");
+        assert_eq!(admitted(&mut node, 9), 0, "it has no stored view");
         node.cx.now = Now::default();
         node.check.allow_unregistered_service(&node.cx);
         assert_eq!([0, 1, 2].map(|waits| admitted(&mut node, waits)), [0, 1, 2]);
+    }
+
+    #[test]
+    fn peers_that_may_have_missed_marks_do_not_vouch_for_the_disk() {
+        let mut node = Node::start(MemoryLog::default(), 1, 11);
+        node.cx.registration.is_complete = true;
+        node.run(2, true);
+        let old = node.check.reported;
+        node.run(LAG_MARKS, true);
+        let recent = node.check.reported;
+        for (responses, is_vouched_for) in [
+            (&[][..], false),
+            (&[(recent, true)], true),
+            (&[(old, true)], false),
+            (&[(recent, false), (recent, false)], false),
+            (&[(recent, false), (old, false), (None, false)], true),
+            (&[(old, true), (old, false), (None, false)], false),
+        ] {
+            let mut restarted = Node::start(node.log.copy(), 2, 12).with_view();
+            restarted.check.allow_unregistered_service(&restarted.cx);
+            for (peer, (known, is_informed)) in (2..).zip(responses) {
+                restarted.hear(NodeId(peer), *known, *is_informed);
+            }
+            restarted.cx.now.mono_us += OBJECTION_US;
+            let serves = !restarted.check.admitted_nodes(&restarted.cx).is_empty();
+            assert_eq!(serves, is_vouched_for, "{responses:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_takes_over_the_marks_of_its_peers_and_knows_when_it_may_have_missed_some() {
+        let mut node = Node::start(MemoryLog::default(), 1, 11).with_view();
+        node.cx.registration.is_complete = true;
+        let mark = DiskMark {
+            node: 6,
+            count: 3,
+            ..Default::default()
+        };
+        for is_isolated in [false, true] {
+            node.hear(NodeId(2), Some(mark), true);
+            assert!(node.check.is_informed && node.check.others[&6] == mark);
+            let health = std::mem::take(&mut node.cx.health);
+            std::sync::Arc::make_mut(&mut node.cx.health).is_isolated = is_isolated;
+            node.cx.now.mono_us += if is_isolated { 0 } else { PAUSE_US };
+            node.check.tick(&mut node.cx, &MetadataClient::default());
+            node.cx.health = health;
+            node.hear(NodeId(3), None, false);
+            assert!(!node.check.is_informed);
+        }
     }
 
     #[test]

@@ -15,16 +15,19 @@
 //!   kind 4: a frame to pass on to node `target`.          body = is_bulk u8 | frame
 //!   kind 5: a frame of node `target` that was passed on.  body = 0 u8 | frame
 //!   kind 6: a probe for the health monitor.               body = prost Probe
+//!   kind 7: a read that bypasses the reactors.            body = prost DirectRead
+//!   kind 8: its response.                                 body = prost DirectResponse
 //! ```
 //! Frames come from authenticated peers. Even so, an invalid length or tag causes an error and
 //! never a panic.
 //!
 //! The `heartbeats` module encodes coalesced heartbeats, and `codec` decodes Raft messages safely.
 //! [`capacity`] has the messages of global admission control. [`quorum`] has those of leaderless
-//! tables, and [`health`] has probes and relayed frames.
+//! tables, [`health`] has probes and relayed frames, and [`direct`] has direct reads.
 
 pub mod capacity;
 pub(crate) mod codec;
+pub mod direct;
 pub mod health;
 mod heartbeats;
 pub mod quorum;
@@ -367,7 +370,7 @@ struct Body {
     kind: Option<PeerMessage>,
 }
 
-/// Asks a peer for the latest mark that it knows of the sender. See [`crate::rollback`].
+/// Asks a peer for the latest marks that it knows. See [`crate::rollback`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct StartCheck {
     /// Identifies the sender's process.
@@ -376,19 +379,23 @@ pub struct StartCheck {
 }
 
 /// The response to a [`StartCheck`].
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct StartCheckResponse {
     /// The nonce of the request.
     #[prost(fixed64, tag = "1")]
     pub nonce: u64,
-    #[prost(message, optional, tag = "2")]
-    pub known: Option<DiskMark>,
+    /// The latest mark that the sender knows of each other node.
+    #[prost(message, repeated, tag = "2")]
+    pub marks: Vec<DiskMark>,
     /// Gives the node the time before it takes part in any group.
     #[prost(message, required, tag = "3")]
     pub clock: health::ClockReading,
     /// The revision of the sender's view.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
+    /// Whether the sender has no reason to think that it has missed a mark.
+    #[prost(bool, tag = "5")]
+    pub is_informed: bool,
 }
 
 /// Tells a partition's leader that a follower is short of memory for its dedup table and intents.
@@ -537,6 +544,8 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
         (Some(&heartbeats::KIND), _) => "heartbeats",
         (Some(&(health::RELAY | health::RELAYED)), _) => "relay",
         (Some(&health::PROBE), _) => "probe",
+        (Some(&direct::READ), _) => "direct-read",
+        (Some(&direct::RESPONSE), _) => "direct-response",
         (_, Some(1)) => "request",
         (_, Some(2)) => "response",
         (_, Some(3)) => "snapshot-chunk",

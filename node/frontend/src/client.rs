@@ -113,8 +113,8 @@ impl Client {
     }
 
     /// Records a valid signature, which protects the connection from unauthenticated traffic. If
-    /// there is no memory for another protected connection, it stays evictable, and tries again
-    /// with its next request.
+    /// there is no memory for another protected connection, it stays evictable, though after idle
+    /// ones until it has responded. It tries again with its next request.
     pub fn authenticate(&self, version: Version) {
         if self.is_protected.load(Ordering::Relaxed) {
             return;
@@ -132,6 +132,14 @@ impl Client {
             self.state.lock().memory = Memory::Reserved {
                 _reservation: reservation,
             };
+        } else {
+            self.set_busy(true);
+        }
+    }
+
+    fn set_busy(&self, is_busy: bool) {
+        if let Memory::Evictable { charge, .. } = &self.state.lock().memory {
+            charge.lease.set_busy(is_busy);
         }
     }
 
@@ -250,6 +258,43 @@ impl AsRef<[u8]> for Unsent {
 impl Drop for Unsent {
     fn drop(&mut self) {
         let bytes = self.response.len();
-        self.client.unsent_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        let before = self.client.unsent_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if before == bytes && !self.client.is_protected.load(Ordering::Relaxed) {
+            self.client.set_busy(false);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Sizes;
+
+    fn connect(limits: &Arc<Limits>) -> Arc<Client> {
+        let client = Client::new(limits.clone(), ([127, 0, 0, 1], 1).into()).unwrap();
+        client.authenticate(Version::HTTP_11);
+        Arc::new(client)
+    }
+
+    #[test]
+    fn a_node_with_one_gibibyte_keeps_4000_connections() {
+        let limits = Arc::new(Limits::new(Sizes::new(1 << 30, Sizes::CONNECTIONS_MAX)));
+        let clients = Vec::from_iter((0..4000).map(|_| connect(&limits)));
+        assert!(clients.iter().all(|client| !client.evicted.is_cancelled()));
+    }
+
+    #[test]
+    fn a_new_connection_closes_an_idle_one_before_an_older_busy_one() {
+        let limits = Arc::new(Limits::new(Sizes {
+            unauthenticated_bytes: 2 * UNAUTHENTICATED_BYTES,
+            connections_bytes: 0,
+            ..Sizes::default()
+        }));
+        let (busy, idle) = (connect(&limits), connect(&limits));
+        drop(idle.hold(Bytes::from_static(b"response")));
+        let third = connect(&limits);
+        assert!(idle.evicted.is_cancelled() && !busy.evicted.is_cancelled());
+        let _fourth = connect(&limits);
+        assert!(busy.evicted.is_cancelled() && !third.evicted.is_cancelled());
     }
 }

@@ -16,7 +16,7 @@
 //! ```
 //!
 //! A client decides how long a connection, a partial body or an unread response stays in memory.
-//! That memory comes from a `pool`, which evicts its oldest holders when it is full, so a slow
+//! That memory comes from a `pool`, which evicts its oldest idle holders when it is full, so a slow
 //! client cannot starve a fast one. The node decides how long an operation runs. That memory comes
 //! from a [`budget`], which throttles new requests when it is full.
 
@@ -68,17 +68,22 @@ impl Sizes {
     /// Returns the sizes for a process that may use `memory` bytes and may have `connections`
     /// connections of each kind.
     pub fn new(memory: u64, connections: usize) -> Sizes {
-        let part = |parts, least_mib: usize, most_mib: usize| {
-            let bytes = usize::try_from(memory / parts).unwrap_or(usize::MAX);
+        let part = |thirty_seconds: u64, least_mib: usize, most_mib: usize| {
+            let bytes = usize::try_from(memory / 32 * thirty_seconds).unwrap_or(usize::MAX);
             bytes.clamp(least_mib * MIB, most_mib * MIB)
         };
         // The lower bounds leave room for the largest request and the largest response.
+        let (unauthenticated_bytes, transfers_bytes, requests_bytes) =
+            (part(1, 32, 256), part(3, 64, 1024), part(8, 128, 2048));
+        // All four together take half of the memory.
+        let others = unauthenticated_bytes + transfers_bytes + requests_bytes;
+        let left = part(16, 0, 1 << 20).saturating_sub(others);
         Sizes {
             connections: connections.min(Self::CONNECTIONS_MAX),
-            unauthenticated_bytes: part(32, 32, 256),
-            connections_bytes: part(16, 16, 1024),
-            transfers_bytes: part(8, 64, 1024),
-            requests_bytes: part(4, 128, 2048),
+            unauthenticated_bytes,
+            connections_bytes: left.clamp(16 * MIB, 1024 * MIB),
+            transfers_bytes,
+            requests_bytes,
         }
     }
 }

@@ -14,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 const SMALL_BYTES: usize = 160 << 10;
 /// A holder is stalled if it has not transferred [`PROGRESS_BYTES`] for this long.
 const STALL_TIME: Duration = Duration::from_secs(1);
+/// A request protects its connection for at most this long.
+const BUSY_TIME: Duration = Duration::from_secs(10);
 /// A holder calls [`PoolLease::note_progress`] each time it has transferred this much.
 pub(super) const PROGRESS_BYTES: usize = 64 << 10;
 
@@ -44,6 +46,8 @@ struct Holders {
 struct Holder {
     bytes: usize,
     last_progress: Instant,
+    /// Until then, the holder is evicted only if no other can be.
+    busy_until: Option<Instant>,
     evicted: CancellationToken,
 }
 
@@ -65,6 +69,7 @@ impl Pool {
         let holder = Holder {
             bytes: 0,
             last_progress: Instant::now(),
+            busy_until: None,
             evicted,
         };
         holders.by_id.insert(id, holder);
@@ -117,10 +122,11 @@ impl PoolLease {
         }
         while pool.used.get() as usize + bytes > limit {
             let now = Instant::now();
-            let victim = holders.by_id.iter().find(|(id, holder)| {
+            let mut victims = holders.by_id.iter().filter(|(id, holder)| {
                 **id != self.id && (may_evict_any || now >= holder.last_progress + STALL_TIME)
             });
-            let victim = *victim.ok_or(PoolFull)?.0;
+            let idle = { victims.clone() }.find(|(_, it)| it.busy_until.is_none_or(|at| at <= now));
+            let victim = *idle.or_else(|| victims.next()).ok_or(PoolFull)?.0;
             pool.evict(&mut holders, victim);
         }
         holders.by_id.get_mut(&self.id).ok_or(PoolFull)?.bytes = grown;
@@ -138,6 +144,13 @@ impl PoolLease {
     pub fn note_progress(&self) {
         if let Some(holder) = self.pool.holders.lock().by_id.get_mut(&self.id) {
             holder.last_progress = Instant::now();
+        }
+    }
+
+    /// Records whether a request is in progress, whose outcome an eviction would hide.
+    pub fn set_busy(&self, is_busy: bool) {
+        if let Some(holder) = self.pool.holders.lock().by_id.get_mut(&self.id) {
+            holder.busy_until = is_busy.then(|| Instant::now() + BUSY_TIME);
         }
     }
 

@@ -26,7 +26,7 @@ macro_rules! counts {
 }
 
 counts! {
-    events, writes_acknowledged, conditions_failed, outcomes_unknown, unavailable, strong_reads, local_reads, eventual_reads,
+    events, writes_acknowledged, conditions_failed, outcomes_unknown, unavailable, strong_reads, local_reads, direct_reads, eventual_reads,
     elections, snapshots_sent, snapshots_installed, catch_up_pages_sent, truncations, not_applied, duplicate_ids, expired_leases, read_indexes, follower_leases, votes_held, heartbeats,
     flushes, stale_routes, crashes, crashes_between_outputs, restarts, unregistered_starts, suspensions, torn_tails, disks_lost, rollbacks_detected, copies_beside_original, bit_flips_detected, corrupt_blocks_detected,
     disks_full, waits_for_space, frames_lost, frames_duplicated, transfers, late_transfers, graceful_stops, leaders_isolated, lease_voters_restarted,

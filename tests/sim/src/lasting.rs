@@ -162,6 +162,48 @@ pub fn run(options: Options) -> Outcome {
     world.outcome()
 }
 
+/// Breaks the link between a gateway and a leader in a cluster of up to 63 nodes. Returns the
+/// longest time in which no write through that link succeeds, in µs.
+///
+/// # Errors
+/// Fails if an invariant is violated, or if a write fails.
+pub fn pause_after_broken_link(seed: u64, nodes: u64) -> Result<u64, String> {
+    let options = Options {
+        seed,
+        with_text: false,
+    };
+    let mut world = World::with_plan(options, plan(nodes));
+    let table = world.create_traffic_table(4)?;
+    let view = world.nodes[0].view.clone();
+    let route = view.route(&put(table, String::new()).row);
+    let group = &route.ok_or("the table has no partition")?.group;
+    let is_stranger = |node: &u64| group.replica_on(NodeId(*node)).is_none();
+    let gateway = world.ids().rfind(is_stranger).ok_or("too few nodes")?;
+    let writes = (0..).map(|number: u64| put(table, number.to_string()));
+    let mut writes = writes.filter(|it| group.start <= it.row && it.row < group.end);
+    let mut write_for = |world: &mut World, for_us| {
+        let until_us = world.at_us + for_us;
+        for write in writes.by_ref() {
+            world.send_request(gateway, Operation::Write(write));
+            if world.at_us >= until_us {
+                break;
+            }
+        }
+    };
+    write_for(&mut world, SECOND + seed * 130_000);
+    let delegate = world.node(gateway).view.read_delegate(group.group());
+    let leader = delegate.and_then(|it| it.leader()).ok_or("no leader")?;
+    world.impair(Impairment::BrokenLink, gateway, leader.0);
+    write_for(&mut world, 4 * SECOND);
+    world.run_until(world.at_us + 2 * SECOND);
+    let requests = world.requests.take().unwrap_or_default();
+    requests.check_all_succeeded()?;
+    let ended = requests.ended.iter();
+    let ends = Vec::from_iter(ended.filter_map(|(at, took, _)| Some(at + took.as_ref().ok()?)));
+    let longest = ends.windows(2).map(|pair| pair[1] - pair[0]).max();
+    world.failure.map_or(Ok(longest.unwrap_or(0)), Err)
+}
+
 impl World {
     fn endure(
         &mut self,

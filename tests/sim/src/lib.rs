@@ -36,7 +36,7 @@ mod faults;
 mod growth;
 pub mod history;
 pub mod invariants;
-mod lasting;
+pub mod lasting;
 pub mod leaderless;
 pub mod ledger;
 pub mod linearizability;

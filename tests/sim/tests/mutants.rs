@@ -70,9 +70,8 @@ fn likely_seed(mutant: Mutant) -> u64 {
         | Mutant::StampsBelowRemote => 5,
         Mutant::ScrubTrustsSilence | Mutant::ServesAfterLease => 6,
         Mutant::RestartLockIgnoresHolders | Mutant::ServesBeforeCatchUp => 7,
-        Mutant::FiltersBeforeMerge
-        | Mutant::HorizonWithoutChild
-        | Mutant::PublishesUnstoredEpoch => 8,
+        Mutant::FiltersBeforeMerge | Mutant::HorizonWithoutChild => 8,
+        Mutant::PublishesUnstoredEpoch => 11,
         Mutant::TrustsRolledBackRegion => 9,
         Mutant::AddsConsumerDespiteIntents
         | Mutant::BatchKeepsOneRequestId
@@ -105,6 +104,7 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::LogsNoOldItems
         | Mutant::IndexReadsPartialChange
         | Mutant::BackfillsOnePage
+        | Mutant::CombinedUpdateKeepsFirstEntry
         | Mutant::TruncatesPastTombstones
         | Mutant::AddsConsumerDespiteIntents => Scenario::Backfill,
         Mutant::TieKeepsLocal
@@ -153,7 +153,9 @@ fn scenario(mutant: Mutant) -> Scenario {
         Mutant::CatchUpLogLosesCommands
         | Mutant::CatchUpLogCountsAsFlush
         | Mutant::ExpiryIgnoresWrites => Scenario::Absence,
-        Mutant::MarksOnlyAtVoters => Scenario::Outage,
+        Mutant::MarksOnlyAtVoters
+        | Mutant::TrustsAbsentPeers
+        | Mutant::DeletesWithoutPartitions => Scenario::Outage,
         _ => Scenario::Main,
     }
 }

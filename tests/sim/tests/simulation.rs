@@ -266,3 +266,12 @@ fn simulation_replays_a_seed_byte_for_byte() {
         );
     }
 }
+
+#[test]
+fn simulation_of_a_broken_link_pauses_a_large_cluster_as_briefly_as_a_small_one() {
+    for (seed, nodes) in [(1, 6), (2, 42)] {
+        let pause_us = kv_sim::lasting::pause_after_broken_link(seed, nodes).unwrap();
+        println!("{nodes} nodes: writes paused for {} ms", pause_us / 1000);
+        assert!((500_000..2_200_000).contains(&pause_us), "{nodes} nodes");
+    }
+}

@@ -108,9 +108,7 @@ pub fn backup(host: &dyn Host, uid: &str, tables: &[Selection]) -> Result<StartJ
     };
     // A table that is being restored, or is joining a global table, lacks items.
     let is_expected = |table: &&Table| {
-        tables.is_empty()
-            && table.account != TRANSACTIONS_ACCOUNT
-            && !matches!(table.state(), TableState::Deleting | TableState::Deleted)
+        tables.is_empty() && table.account != TRANSACTIONS_ACCOUNT && !table.is_closed()
     };
     let expected = view.state.tables.values().filter(is_expected);
     let tables: Vec<&Table> = match tables {

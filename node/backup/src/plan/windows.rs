@@ -91,7 +91,7 @@ pub(super) async fn at(
     let (time, chosen) = choose(&windows, tables, time_ms, host.settings().interval_ms)?;
     let view = host.view();
     let live = view.state.tables.values().filter(|table| {
-        origin.is_none() && !table.is_deleted() && table.account != TRANSACTIONS_ACCOUNT
+        origin.is_none() && !table.is_closed() && table.account != TRANSACTIONS_ACCOUNT
     });
     let (backed_up, corrupt) = match origin.filter(|_| tables.is_empty()) {
         Some(origin) => last_backed_up(&*host.bucket(&location)?, &origin.timeline).await?,

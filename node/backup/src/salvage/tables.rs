@@ -22,7 +22,7 @@ const SAMPLED_ITEMS: usize = 1000;
 
 /// Whether a table is among those with the given names. No name selects all.
 pub(super) fn is_selected(table: &Table, names: &[String]) -> bool {
-    let is_live = !matches!(table.state(), TableState::Deleting | TableState::Deleted);
+    let is_live = !table.is_closed();
     is_live
         && table.account != TRANSACTIONS_ACCOUNT
         && (names.is_empty() || names.contains(&table.name))

@@ -234,6 +234,8 @@ pub(super) struct Tasks {
     /// By index: until this time, it gets a turn only if no other index wants one. Its last page
     /// has failed, and the next may again block all backfills until it times out.
     pub(super) failing_until: BTreeMap<u64, u64>,
+    /// When each partition last proposed its checkpoints, in monotonic µs.
+    pub(super) checkpointed_us: BTreeMap<GroupId, u64>,
 }
 
 impl Tasks {
@@ -328,6 +330,7 @@ impl Tasks {
 
     /// Drops the tasks of all groups except `groups`.
     pub(super) fn retain_groups(&mut self, groups: &BTreeSet<GroupId>) {
+        self.checkpointed_us.retain(|id, _| groups.contains(id));
         let tasks = self.by_id.keys();
         let others = tasks.filter(|task| !groups.contains(&task.group));
         for task in others.copied().collect::<Vec<_>>() {

@@ -2,6 +2,7 @@
 
 use super::checkpoints::propose_checkpoints;
 use super::consumer::{LedPartition, Plan, PlanError, Step};
+use super::index::outgoing::{Combined, Outgoing};
 use super::index::{backfill, propagate};
 use super::registry::{consumer_of, job_of};
 use super::tasks::{Batch, JobKind, Progress, TaskId, Tasks};
@@ -33,6 +34,7 @@ const SMALL_BACKLOG_BYTES: u64 = 32 << 10;
 #[derive(Debug, Default)]
 pub struct ChangefeedWorker {
     pub(super) tasks: Tasks,
+    outgoing: Outgoing,
 }
 
 impl ChangefeedWorker {
@@ -69,6 +71,7 @@ impl ChangefeedWorker {
             propose_checkpoints(&mut self.tasks, cx, id);
             self.start_jobs(cx, id);
         }
+        self.outgoing.tick();
         self.resume_waiting_tasks(cx);
         self.continue_backfill(cx);
         cx.counts.index_lag_ms = propagate::index_lag_ms(&self.tasks, cx);
@@ -321,34 +324,95 @@ impl ChangefeedWorker {
         operations: Vec<Operation>,
         deadline_us: u64,
     ) {
-        let job = job_of(id.job);
         // Assign all tokens before sending the first request, because a response may be immediate.
-        let mut requests = Vec::with_capacity(operations.len());
-        for operation in operations {
+        let tokens = Vec::from_iter(operations.iter().map(|_| {
             self.tasks.next_token += 1;
-            let token = self.tasks.next_token;
-            self.tasks.sends.insert(token, (id, read));
-            let caller = Caller {
-                class: job.class() as i32,
-                ..Default::default()
+            self.tasks.sends.insert(self.tasks.next_token, (id, read));
+            self.tasks.next_token
+        }));
+        for (token, operation) in tokens.into_iter().zip(operations) {
+            let to = match &operation {
+                Operation::Entries(update) if id.job == JobKind::Propagate => (update.entries)
+                    .first()
+                    .and_then(|first| cx.gateway.group_of(&cx.view, update.table, &first.row)),
+                _ => None,
             };
-            requests.push(Request {
-                token,
-                caller,
-                operation,
-                deadline_us,
-            });
-        }
-        for request in requests {
-            let token = request.token;
-            if let Some(result) = cx.start_request(Requester::Changefeed, request, None) {
-                self.on_response(cx, token, result);
+            match (to, operation) {
+                (Some(to), Operation::Entries(update)) => {
+                    if let Some(full) = self.outgoing.add(to, update, token, deadline_us) {
+                        self.send_combined(cx, to, full);
+                    }
+                }
+                (_, operation) => self.send(cx, id.job, token, operation, deadline_us),
             }
+        }
+    }
+
+    /// Sends the index updates that need not wait, and returns whether there were any. Call it at
+    /// the end of a step, so that all updates of the step are combined.
+    pub fn send_index_updates(&mut self, cx: &mut Context) -> bool {
+        let ready = self.outgoing.take_ready();
+        let has_any = !ready.is_empty();
+        for (to, combined) in ready {
+            self.send_combined(cx, to, combined);
+        }
+        has_any
+    }
+
+    fn send_combined(&mut self, cx: &mut Context, to: GroupId, mut combined: Combined) {
+        self.tasks.next_token += 1;
+        let (token, operation) = (self.tasks.next_token, combined.take_operation());
+        self.outgoing.on_sent(to, token, combined.tokens);
+        self.send(
+            cx,
+            JobKind::Propagate,
+            token,
+            operation,
+            combined.deadline_us,
+        );
+    }
+
+    fn send(
+        &mut self,
+        cx: &mut Context,
+        job: JobKind,
+        token: u64,
+        operation: Operation,
+        deadline_us: u64,
+    ) {
+        let caller = Caller {
+            class: job_of(job).class() as i32,
+            ..Default::default()
+        };
+        let request = Request {
+            token,
+            caller,
+            operation,
+            deadline_us,
+        };
+        if let Some(result) = cx.start_request(Requester::Changefeed, request, None) {
+            self.on_response(cx, token, result);
         }
     }
 
     /// Handles the response to a request that a job has sent.
     pub fn on_response(
+        &mut self,
+        cx: &mut Context,
+        token: u64,
+        result: Result<Response, api::Error>,
+    ) {
+        match self.outgoing.on_response(token) {
+            Some(updates) => {
+                for update in updates {
+                    self.complete_request(cx, update, result.clone());
+                }
+            }
+            None => self.complete_request(cx, token, result),
+        }
+    }
+
+    fn complete_request(
         &mut self,
         cx: &mut Context,
         token: u64,

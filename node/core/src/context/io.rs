@@ -73,6 +73,8 @@ pub enum Input {
     /// A frame from another node, or from another reactor of this node.
     Frame(NodeId, Bytes),
     Request(Request),
+    /// A read whose [direct attempt](crate::direct_read) has got no response from this node.
+    Retry(Request, NodeId),
     /// The clients of the requests with these tokens have disconnected.
     Cancel(BTreeSet<u64>),
     TransactWrite(TransactWrite),

@@ -2,7 +2,7 @@
 
 use super::Context;
 use super::config::Config;
-use super::io::{Lane, Request};
+use super::io::{Lane, Output, Request};
 use crate::api::{Error, Operation, Response};
 use crate::gateway::{GatewayAction, Requester, is_same_zone};
 use crate::ids::{GroupId, NodeId, RequestId};
@@ -60,6 +60,14 @@ impl Context {
                 None
             }
             GatewayAction::Reply { result, .. } => Some(result),
+        }
+    }
+
+    /// Starts a request whose result becomes an [`Output::Reply`].
+    pub fn start_client_request(&mut self, request: Request) {
+        let token = request.token;
+        if let Some(result) = self.start_request(Requester::Client, request, None) {
+            self.outbox.push(Output::Reply { token, result });
         }
     }
 

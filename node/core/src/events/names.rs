@@ -19,6 +19,7 @@ pub enum Kind {
     NodeDraining,
     NodeRemoved,
     NodeUnregistered,
+    NodeUnconfirmed,
     NodeUnhealthy,
     NodeRecovered,
     LinkBroken,
@@ -103,7 +104,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 50] = [
+    pub const ALL: [Kind; 51] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -118,6 +119,7 @@ impl Kind {
         Kind::NodeDraining,
         Kind::NodeRemoved,
         Kind::NodeUnregistered,
+        Kind::NodeUnconfirmed,
         Kind::NodeUnhealthy,
         Kind::NodeRecovered,
         Kind::LinkBroken,
@@ -173,6 +175,7 @@ impl Kind {
             Kind::NodeDraining => "node_draining",
             Kind::NodeRemoved => "node_removed",
             Kind::NodeUnregistered => "node_unregistered",
+            Kind::NodeUnconfirmed => "node_unconfirmed",
             Kind::NodeUnhealthy => "node_unhealthy",
             Kind::NodeRecovered => "node_recovered",
             Kind::LinkBroken => "link_broken",
@@ -229,6 +232,7 @@ impl Kind {
             Kind::NodeDraining => "a node is being drained",
             Kind::NodeRemoved => "a node was removed",
             Kind::NodeUnregistered => "this node cannot register, and serves from its stored view",
+            Kind::NodeUnconfirmed => "this node cannot register, and waits for more peers",
             Kind::NodeUnhealthy => "this node is much slower than its peers",
             Kind::NodeRecovered => "this node is as fast as its peers again",
             Kind::LinkBroken => "the link to a node is broken; another node relays its messages",
@@ -283,6 +287,7 @@ impl Kind {
                 | Kind::SnapshotRefused
                 | Kind::CatchUpLogDropped
                 | Kind::NodeUnregistered
+                | Kind::NodeUnconfirmed
                 | Kind::NodeUnhealthy
                 | Kind::LinkBroken
                 | Kind::ClockStepped
@@ -347,7 +352,7 @@ impl Kind {
             ],
             Kind::SnapshotInstalled => vec![Reason::NewReplica, Reason::FellBehind],
             Kind::NodeUp => vec![Reason::Joined, Reason::Restart, Reason::Reachable],
-            Kind::NodeUnregistered => vec![Reason::LeaderUnreachable],
+            Kind::NodeUnregistered | Kind::NodeUnconfirmed => vec![Reason::LeaderUnreachable],
             Kind::NodeDown => vec![Reason::Unreachable, Reason::Restart],
             Kind::NodeUnhealthy | Kind::NodeRecovered => vec![
                 Reason::SlowSyncs,

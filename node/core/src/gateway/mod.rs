@@ -12,5 +12,8 @@ mod routing;
 mod zones;
 
 pub use self::replay::ReplayFilter;
-pub use self::routing::{BELOW_FLOOR, GATEWAY_STEP_US, Gateway, GatewayAction, Request, Requester};
-pub use self::zones::is_same_zone;
+pub use self::routing::{
+    ATTEMPT_TIMEOUT_US, BELOW_FLOOR, CHECK_US, GATEWAY_STEP_US, Gateway, GatewayAction, Request,
+    Requester,
+};
+pub use self::zones::{healthy_voters, is_same_zone};

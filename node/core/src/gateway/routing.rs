@@ -42,9 +42,9 @@ use crate::time::{HlcTimestamp, Now, TICK_US};
 use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
 /// The timeout of one attempt, in µs.
-const ATTEMPT_TIMEOUT_US: u64 = 1_000_000;
+pub const ATTEMPT_TIMEOUT_US: u64 = 1_000_000;
 /// An attempt is checked at this interval for a new leader or an unreachable target, in µs.
-const CHECK_US: u64 = 200_000;
+pub const CHECK_US: u64 = 200_000;
 /// The first back-off, in µs. It doubles each time. A leader transfer takes a few syncs.
 const BACK_OFF_US: u64 = 10_000;
 const BACK_OFF_MAX_US: u64 = 200_000;
@@ -135,11 +135,16 @@ pub struct Gateway {
     /// Its avoided nodes count as suspects. Its unreachable nodes get an attempt only if a replica
     /// names them.
     pub health: Arc<Assessment>,
+    /// The nodes whose links may be broken, because attempts have waited long for them. The reactor
+    /// passes them on to the health monitor.
+    pub late: BTreeSet<NodeId>,
     pub backlog: Backlog,
     /// Routes that partitions have reported and that the view does not have yet.
     routes: RouteCache,
     clocks: PartitionClocks,
     zone_reads: ZoneReads,
+    /// See [`Self::continue_after`].
+    silent: Option<NodeId>,
     /// The last sequence number of the attempts that were sent to each node.
     sequences: BTreeMap<NodeId, u64>,
     admission: Arc<Controller>,
@@ -187,6 +192,12 @@ impl Gateway {
         }
     }
 
+    /// Makes the next request avoid a node, which has not responded to its
+    /// [direct attempt](crate::direct_read).
+    pub fn continue_after(&mut self, silent: NodeId) {
+        self.silent = Some(silent);
+    }
+
     /// Starts a request. It is not applied after its deadline, nor after the HLC timestamp
     /// `expires`.
     pub fn start(
@@ -206,7 +217,7 @@ impl Gateway {
             operation,
             deadline_us,
         } = request;
-        let key = caller.idempotency_key.take();
+        let (key, silent) = (caller.idempotency_key.take(), self.silent.take());
         let id = key.map_or(id, |key| key.id);
         let is_retry = key.is_some_and(|key| key.is_retry) && !active(Mutant::ProxyRetryIsCertain);
         let throttle = self.admission.admit_to_gateway(self.pending.len()).err();
@@ -241,7 +252,7 @@ impl Gateway {
                 deadline_us,
                 expires,
                 has_fixed_deadline: key.is_some(),
-                attempts: 0,
+                attempts: silent.is_some().into(),
                 pauses: 0,
                 sent: is_retry.into(),
                 target: None,
@@ -249,7 +260,7 @@ impl Gateway {
                 until: 0,
                 permit: None,
                 leader_hint: None,
-                silent: None,
+                silent,
                 uncertain: is_retry,
                 last_error,
                 page_limits: BTreeMap::new(),
@@ -607,6 +618,7 @@ impl Gateway {
             let has_new_leader = leader != old_leader && leader.is_some_and(|it| it != target);
             let timeout_at = (sent_us + ATTEMPT_TIMEOUT_US).min(pending.deadline_us);
             let has_timed_out = now.mono_us >= timeout_at;
+            self.late.insert(target);
             if !has_timed_out && !has_new_leader && !self.health.unreachable.contains(&target) {
                 return self.timer(id, timeout_at.min(now.mono_us + CHECK_US));
             }

@@ -15,6 +15,22 @@ pub fn is_same_zone(view: &View, a: NodeId, b: NodeId) -> bool {
     zone(a).is_some_and(|own| zone(b) == Some(own))
 }
 
+/// Returns the voters that are healthy and have a direct link. A learner is still catching up.
+pub fn healthy_voters(
+    group: &GroupRecord,
+    view: &View,
+    health: &Assessment,
+) -> impl Iterator<Item = NodeId> + Clone {
+    let voters = group.members.iter().filter(|it| it.role() == Role::Voter);
+    voters.map(|it| NodeId(it.node)).filter(|node| {
+        let state = view.node(*node).map(|node| node.state());
+        matches!(state, Some(NodeState::Up | NodeState::Draining))
+            && !health.avoided.contains(node)
+            && !health.unreachable.contains(node)
+            && !health.relays.contains_key(node)
+    })
+}
+
 /// The state of one gateway's choices.
 #[derive(Debug, Default)]
 pub(super) struct ZoneReads {
@@ -45,19 +61,11 @@ impl ZoneReads {
         let own = self.node.filter(|_| operation.is_eventual_read())?;
         // The router has already tried the local replica, except for the page of a vector search.
         let is_search = matches!(operation, Operation::Page(page) if page.nearest.is_some());
-        let qualifies = |node: &NodeId| {
-            let state = view.node(*node).map(|node| node.state());
+        let mut replicas = healthy_voters(group, view, health).filter(|node| {
             (*node != own || is_search)
                 && is_same_zone(view, own, *node)
-                && matches!(state, Some(NodeState::Up | NodeState::Draining))
                 && !suspects.contains(node)
-                && !health.avoided.contains(node)
-                && !health.unreachable.contains(node)
-                && !health.relays.contains_key(node)
-        };
-        // A learner is still catching up.
-        let voters = group.members.iter().filter(|it| it.role() == Role::Voter);
-        let mut replicas = voters.map(|it| NodeId(it.node)).filter(qualifies);
+        });
         let at = self.turn.checked_rem(replicas.clone().count())?;
         self.turn = self.turn.wrapping_add(1);
         replicas.nth(at)

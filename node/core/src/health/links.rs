@@ -4,6 +4,10 @@
 //! next probe. A missing echo reveals a failure in either direction. Silence is counted in rounds,
 //! so a node that was paused itself suspects no peer. TCP turns packet loss into delays, so the
 //! round trips are measured too.
+//!
+//! In a large cluster, a healthy link skips most rounds, and its ends take turns to request an
+//! echo. A link that is in doubt skips none, as in SWIM (Das et al., 2002), and news go to all
+//! peers in the next round. Detection thus takes no longer than in a small cluster.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,10 +17,12 @@ use crate::ids::NodeId;
 use crate::store::backlog::Pressure;
 use crate::wire::health::{ClockReading, Measures, Probe};
 
-/// The minimum interval between rounds, in µs.
+/// The interval between rounds, in µs.
 const ROUND_US: u64 = 400_000;
-/// In a large cluster, the interval is this long per peer instead, in µs.
-const ROUND_PER_PEER_US: u64 = 25_000;
+/// A node sends about this many probes per round on links that are not in doubt.
+const PROBES_PER_ROUND: u64 = 16;
+/// An echo arrives within this many rounds, because the peer sends it in its own next round.
+const ECHO_ROUNDS: u64 = 2;
 /// A link is silent if more rounds than this have no echo. On a healthy link, up to two have none.
 const UNANSWERED_MAX: u64 = 3;
 /// A round trip is late from this long on, in µs. Linux retransmits after at least 200 ms.
@@ -30,11 +36,19 @@ const ISOLATED_ROUNDS: u64 = 12;
 struct Link {
     /// The peer's latest probe, and the round in which it arrived.
     probe: Option<(Probe, u64)>,
-    /// The latest round that the peer has echoed, or else the one in which it became a peer.
+    /// The latest round that the peer has echoed.
     echoed: u64,
+    /// The latest round up to which no echo is missing.
+    answered: u64,
+    /// The latest round in which an echo was requested, and the next one in which one is due.
+    requested: u64,
+    due: u64,
+    /// Whether the next round must request an echo, or send one.
+    is_in_doubt: bool,
+    owes_echo: bool,
     /// The latest round in which the peer's host has refused a connection.
     refused: u64,
-    /// Bit n is set if the link was silent n rounds ago.
+    /// Bit n is set if the link was silent n requests ago.
     silences: u64,
     /// The same for late round trips.
     late: u32,
@@ -45,10 +59,10 @@ struct Link {
 
 impl Link {
     fn is_silent(&self, round: u64) -> bool {
-        round - self.echoed > UNANSWERED_MAX
+        round - self.answered > UNANSWERED_MAX
     }
 
-    /// How often the link has fallen silent in the last 64 rounds, or turned late in the last 32.
+    /// How often the link has fallen silent in the last 64 requests, or turned late in the last 32.
     fn failures(&self) -> u32 {
         let spells = |rounds: u64| (rounds & !(rounds >> 1)).count_ones();
         spells(self.silences) + spells(self.late.into())
@@ -61,8 +75,36 @@ impl Link {
     /// The peer's latest probe, unless it is outdated.
     fn recent(&self, round: u64) -> Option<&Probe> {
         let (probe, arrived) = self.probe.as_ref()?;
-        (round - arrived <= UNANSWERED_MAX).then_some(probe)
+        (round - arrived <= UNANSWERED_MAX || !self.is_silent(round)).then_some(probe)
     }
+
+    /// Decides whether `round` requests an echo. A healthy link skips `skipped` rounds.
+    fn advance(&mut self, round: u64, skipped: u64) {
+        let is_waiting = self.echoed < self.requested;
+        if !is_waiting {
+            self.answered = self.answered.max(round - 1);
+        }
+        let is_overdue = is_waiting && round >= self.requested + ECHO_ROUNDS;
+        let is_in_doubt = std::mem::take(&mut self.is_in_doubt) || self.is_silent(round);
+        if round >= self.due || is_overdue || is_in_doubt {
+            // The peer's request comes first next time, so both ends measure the round trip.
+            let turn = ECHO_ROUNDS.min(skipped);
+            (self.requested, self.due) = (round, round + 1 + skipped + turn);
+            self.late <<= 1;
+            self.silences = self.silences << 1 | u64::from(self.is_silent(round));
+        } else if self.owes_echo {
+            self.due = round + skipped;
+        }
+    }
+}
+
+/// What all peers must learn as soon as it changes.
+#[derive(Debug, Default, PartialEq)]
+struct News {
+    is_avoided: bool,
+    is_on_probation: bool,
+    engine_pressure: u32,
+    bad_links: Vec<u64>,
 }
 
 /// The links from this node to its peers.
@@ -74,15 +116,19 @@ pub(super) struct Links {
     /// When the current round and the few before it began, in monotonic µs.
     began_us: VecDeque<u64>,
     links: BTreeMap<NodeId, Link>,
+    announced: News,
+    node: NodeId,
 }
 
 impl Links {
-    pub fn new(incarnation: u64) -> Links {
+    pub fn new(node: NodeId, incarnation: u64) -> Links {
         Links {
             round: incarnation << 32,
             next_round_us: 0,
             began_us: VecDeque::new(),
             links: BTreeMap::new(),
+            announced: News::default(),
+            node,
         }
     }
 
@@ -102,6 +148,7 @@ impl Links {
         let mut trip_us = None;
         if let Some(age) = self.round.checked_sub(probe.echo) {
             link.echoed = link.echoed.max(probe.echo);
+            link.answered = link.answered.max(probe.echo);
             let began_us = usize::try_from(age)
                 .ok()
                 .and_then(|it| self.began_us.get(it));
@@ -109,12 +156,36 @@ impl Links {
             link.late |= u32::from(trip_us >= Some(LATE_US));
         }
         clock.observe(from, probe.clock, trip_us, now_us);
+        link.owes_echo |= probe.wants_echo;
+        let before = link.probe.as_ref().map_or(&[][..], |it| &it.0.bad_links);
+        let bad = probe.bad_links.iter().filter(|it| !before.contains(it));
+        let bad: Vec<NodeId> = bad.map(|it| NodeId(*it)).collect();
         (link.probe, link.arrived_us) = (Some((probe, self.round)), now_us);
+        // This node may be asked to pass frames on to those nodes.
+        for node in bad {
+            self.doubt(if node == self.node { from } else { node });
+        }
+    }
+
+    /// Makes the next round request an echo from `peer`.
+    pub fn doubt(&mut self, peer: NodeId) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            link.is_in_doubt = true;
+        }
+    }
+
+    /// Records that `peer` uses a relay. The skipped rounds then count as unanswered, so that the
+    /// responses take a relay too.
+    pub fn on_relayed(&mut self, peer: NodeId) {
+        if let Some(link) = self.links.get_mut(&peer).filter(|it| it.echoed > 0) {
+            link.answered = link.echoed;
+            (link.requested, link.is_in_doubt) = (link.requested.max(self.round), true);
+        }
     }
 
     pub fn on_refused(&mut self, peer: NodeId) {
         if let Some(link) = self.links.get_mut(&peer) {
-            link.refused = self.round;
+            (link.refused, link.is_in_doubt) = (self.round, true);
         }
     }
 
@@ -124,25 +195,25 @@ impl Links {
             return false;
         }
         let peers = peers();
-        self.next_round_us = now_us + ROUND_US.max(ROUND_PER_PEER_US * peers.len() as u64);
+        self.next_round_us = now_us + ROUND_US;
+        let skipped = (peers.len() as u64).saturating_sub(1) / PROBES_PER_ROUND;
         self.links.retain(|peer, _| peers.contains(peer));
         self.round += 1;
         self.began_us.push_front(now_us);
         self.began_us.truncate(2 * UNANSWERED_MAX as usize);
         for peer in peers {
             let link = self.links.entry(peer).or_insert_with(|| Link {
-                echoed: self.round,
+                answered: self.round,
                 ..Link::default()
             });
-            link.late <<= 1;
-            link.silences = link.silences << 1 | u64::from(link.is_silent(self.round));
+            link.advance(self.round, skipped);
         }
         true
     }
 
     /// Returns the probes of the current round.
     pub fn probes(
-        &self,
+        &mut self,
         measures: Measures,
         is_avoided: bool,
         is_on_probation: bool,
@@ -151,9 +222,22 @@ impl Links {
     ) -> impl Iterator<Item = (NodeId, Probe)> {
         let bad = self.links.iter().filter(|(_, it)| it.is_bad(self.round));
         let bad_links: Vec<u64> = bad.map(|(peer, _)| peer.0).collect();
-        self.links.iter().map(move |(peer, link)| {
+        let news = News {
+            is_avoided,
+            is_on_probation,
+            engine_pressure: measures.engine_pressure,
+            bad_links: bad_links.clone(),
+        };
+        let (round, has_news) = (self.round, news != self.announced);
+        self.announced = news;
+        self.links.iter_mut().filter_map(move |(peer, link)| {
+            let wants_echo = link.requested == round;
+            if !(std::mem::take(&mut link.owes_echo) || wants_echo || has_news) {
+                return None;
+            }
             let probe = Probe {
-                round: self.round,
+                round,
+                wants_echo,
                 echo: link.probe.as_ref().map_or(0, |(probe, _)| probe.round),
                 held_us: now_us.saturating_sub(link.arrived_us),
                 measures,
@@ -162,7 +246,7 @@ impl Links {
                 bad_links: bad_links.clone(),
                 clock,
             };
-            (*peer, probe)
+            Some((*peer, probe))
         })
     }
 
@@ -195,7 +279,7 @@ impl Links {
     pub fn assess(&mut self, now_us: u64) -> Assessment {
         let round = self.round;
         let bad = self.links.iter().filter(|(_, link)| link.is_bad(round));
-        let is_cut_off = |link: &Link| round - link.echoed.max(link.refused) > ISOLATED_ROUNDS;
+        let is_cut_off = |link: &Link| round - link.answered.max(link.refused) > ISOLATED_ROUNDS;
         let mut found = Assessment {
             relays: { bad.filter_map(|(peer, _)| Some((*peer, self.relay_to(*peer)?))) }.collect(),
             is_isolated: self.links.len() > 1 && self.links.values().all(is_cut_off),

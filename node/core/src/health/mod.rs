@@ -217,7 +217,7 @@ impl Monitor {
             node,
             seeds,
             delays: Mutex::default(),
-            links: Mutex::new(Links::new(incarnation)),
+            links: Mutex::new(Links::new(node, incarnation)),
             history: Mutex::new(History {
                 probation_us,
                 ..History::default()
@@ -270,6 +270,16 @@ impl Monitor {
 
     pub fn on_probe(&self, from: NodeId, probe: Probe, now_us: u64) {
         self.links.lock().on_probe(from, probe, &self.clock, now_us);
+    }
+
+    /// Records that a request to a peer is late, so that its link is probed at once.
+    pub fn on_late_response(&self, peer: NodeId) {
+        self.links.lock().doubt(peer);
+    }
+
+    /// Records that a peer's frame has arrived through a relay.
+    pub fn on_relayed(&self, peer: NodeId) {
+        self.links.lock().on_relayed(peer);
     }
 
     /// Records that a peer's host has refused a connection. The network works then, and the peer's

@@ -15,6 +15,7 @@ struct Cluster {
     /// The nodes whose probes are retransmitted.
     late: BTreeSet<u64>,
     exits: BTreeSet<u64>,
+    probes: u64,
 }
 
 impl Cluster {
@@ -29,6 +30,7 @@ impl Cluster {
             cut: BTreeSet::new(),
             late: BTreeSet::new(),
             exits: BTreeSet::new(),
+            probes: 0,
         };
         cluster.run(3 * SECOND);
         cluster
@@ -58,6 +60,7 @@ impl Cluster {
                 MonitorAction::Send(to, frame) if !self.cut.contains(&(monitor.node.0, to.0)) => {
                     let is_late = self.late.contains(&monitor.node.0) || self.late.contains(&to.0);
                     let arrives_us = self.now_us + if is_late { 200_000 } else { 0 };
+                    self.probes += 1;
                     let probe = Probe::of_frame(&frame).unwrap();
                     self.monitors[to.0 as usize - 1].on_probe(monitor.node, probe, arrives_us);
                 }
@@ -149,6 +152,42 @@ fn both_ends_of_a_one_way_link_use_a_relay() {
     cluster.cut.clear();
     cluster.run(2 * SECOND);
     assert!(cluster.of(1).relays.is_empty() && cluster.of(2).broken_links.is_empty());
+}
+
+#[test]
+fn a_large_cluster_probes_rarely_but_relays_as_soon_as_a_small_one() {
+    let mut cluster = Cluster::new(100);
+    cluster.run(10 * SECOND);
+    cluster.probes = 0;
+    cluster.run(10 * SECOND);
+    assert!(cluster.probes < 100 * 10 * 50, "{}", cluster.probes);
+    for (a, b) in [(1, 2), (30, 60), (99, 7)] {
+        cluster.cut.extend([(a, b), (b, a)]);
+        cluster.monitors[a as usize - 1].on_late_response(NodeId(b));
+        cluster.run(17 * TICK_US);
+        assert!(cluster.of(a as usize).relays.contains_key(&NodeId(b)));
+        cluster.monitors[b as usize - 1].on_relayed(NodeId(a));
+        cluster.run(TICK_US);
+        assert!(cluster.of(b as usize).relays.contains_key(&NodeId(a)));
+    }
+    cluster.cut.clear();
+    cluster.run(3 * SECOND);
+    assert!((1..=100).all(|node| cluster.of(node).relays.is_empty()));
+}
+
+#[test]
+fn all_nodes_of_a_large_cluster_learn_of_a_failed_node_and_of_a_slow_one() {
+    let mut cluster = Cluster::new(60);
+    cluster.run(10 * SECOND);
+    cluster
+        .cut
+        .extend((1..60).flat_map(|node| [(node, 60), (60, node)]));
+    cluster.monitors[0].on_late_response(NodeId(60));
+    cluster.run(4 * SECOND);
+    assert!((1..60).all(|node| cluster.of(node).unreachable == [NodeId(60)].into()));
+    cluster.monitors[4].on_damage("a block is corrupt");
+    cluster.run(SECOND);
+    assert!((1..60).all(|node| cluster.of(node).avoided == [NodeId(5)].into()));
 }
 
 #[test]

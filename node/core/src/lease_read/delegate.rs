@@ -51,10 +51,13 @@ impl ReadDelegate {
         let guard = ReadGuard(self.generation.load(Ordering::Acquire));
         // Check `needs_reactor` last. The reactor sets it before the lease, and this thread may be
         // suspended between any two of these loads.
-        let allowed = self.has_range_version(range_version)
-            && self.has_lease(now)
-            && !self.needs_reactor.load(Ordering::Acquire);
+        let allowed =
+            self.has_range_version(range_version) && self.has_lease(now) && !self.needs_reactor();
         allowed.then_some(guard)
+    }
+
+    pub(crate) fn needs_reactor(&self) -> bool {
+        self.needs_reactor.load(Ordering::Acquire)
     }
 
     /// The range is set before the generation is incremented, so a reader that has loaded the new

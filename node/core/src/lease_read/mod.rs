@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   any thread ─► ReadDelegate: lease valid? ─► read ─► still valid? ─► response
-//!                    └ no ─► the leader's reactor: lease, or else ReadIndex ─► response
+//!                    └ no ─► a direct read, or the leader's reactor: lease, or else ReadIndex
 //! ```
 //!
 //! - `delegate` checks the lease before and after a read. The reactor publishes the lease there.

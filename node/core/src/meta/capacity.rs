@@ -153,6 +153,11 @@ impl MetaState {
         let by_memory = least_free * nodes / replication_factor / FREE_REPLICAS_DIVISOR;
         by_memory.min(nodes * INITIAL_PARTITIONS_PER_NODE)
     }
+
+    /// The most partitions that a new global index takes over from its table: two per node.
+    pub(super) fn index_partitions_max(&self) -> u64 {
+        self.initial_partitions_max() * 2 / INITIAL_PARTITIONS_PER_NODE
+    }
 }
 
 #[cfg(test)]

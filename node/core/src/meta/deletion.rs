@@ -6,9 +6,15 @@
 //!                            └─ EndTable ─► Deleted ─► last stream expired ┘   (removes the record
 //!                                                      or too many deleted      and partitions)
 //! ```
-//! A `Deleted` table has no name, no indexes and no enabled stream. Its partitions drop their items
-//! ([`ConsumerUpdate::empty`](crate::partition::consumers::ConsumerUpdate::empty)) but keep their
-//! change logs. A table with point-in-time recovery stays `Deleted` until its log is archived.
+//! A table stays `Deleting`, and keeps its name, until none of its partitions can acknowledge a
+//! write. Otherwise, nodes that have missed the deletion could accept writes that are meant for a
+//! new table of that name. A Raft partition commits
+//! [`ConsumerUpdate::empty`](crate::partition::consumers::ConsumerUpdate::empty) for that, and the
+//! replicas of a leaderless one store the view.
+//!
+//! A `Deleted` table has no name, no items, no indexes and no enabled stream. Its partitions keep
+//! their change logs. A table with point-in-time recovery stays `Deleted` until its log is
+//! archived.
 
 use super::indexes::prune_index_settings;
 use super::records::{Index, Key, Record, Table, TableState};
@@ -28,6 +34,11 @@ impl Table {
     /// Whether only the table's streams remain.
     pub fn is_deleted(&self) -> bool {
         self.state() == TableState::Deleted
+    }
+
+    /// Whether the table's deletion has begun or ended.
+    pub fn is_closed(&self) -> bool {
+        matches!(self.state(), TableState::Deleting | TableState::Deleted)
     }
 }
 
@@ -95,9 +106,7 @@ impl Edit<'_> {
     }
 
     pub(super) fn drop_table(&mut self, id: u64) -> Result<u64> {
-        let is_droppable =
-            |t: &&Table| matches!(t.state(), TableState::Deleting | TableState::Deleted);
-        if let Some(table) = self.state.tables.get(&id).filter(is_droppable) {
+        if let Some(table) = self.state.tables.get(&id).filter(|it| it.is_closed()) {
             self.drop_indexes(&table.indexes.clone());
             self.drop_keyspace(id);
             self.unset(Key::table(id));

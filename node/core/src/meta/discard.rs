@@ -116,7 +116,7 @@ impl Edit<'_> {
         let Some(mut table) = self.state.tables.get(&table.id).cloned() else {
             return Ok(table.id);
         };
-        if !matches!(table.state(), TableState::Deleting | TableState::Deleted) {
+        if !table.is_closed() {
             self.before_table_deletion(&table)?;
             table.set_state(TableState::Deleting);
         }

@@ -145,6 +145,7 @@ impl Edit<'_> {
         &mut self,
         cluster: &mut Cluster,
         requested: &[Index],
+        table_partitions: u32,
     ) -> Result<Vec<Index>> {
         let locals = requested.iter().filter(|index| index.local).count();
         let vectors = requested
@@ -168,7 +169,12 @@ impl Edit<'_> {
             } else {
                 index.id = cluster.next_table;
                 cluster.next_table += 1;
-                let partitions = cluster.partitions_per_table;
+                // More partitions would get fewer updates per request, and add no capacity.
+                let useful = self
+                    .state
+                    .index_partitions_max()
+                    .min(table_partitions.into());
+                let partitions = cluster.partitions_per_table.max(useful as u32);
                 self.create_keyspace(cluster, index.id, partitions, None)?;
             }
             indexes.push(index);
@@ -225,7 +231,8 @@ impl Edit<'_> {
                 allocating: true,
                 ..requested.clone()
             };
-            let created = self.new_indexes(&mut cluster, &[requested])?;
+            let partitions = self.state.groups.ids_of(table.id).count() as u32;
+            let created = self.new_indexes(&mut cluster, &[requested], partitions)?;
             self.state
                 .check_new_partitions(self.state.cluster.next_group)?;
             table.indexes.extend(created);

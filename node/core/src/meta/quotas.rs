@@ -4,7 +4,7 @@ use prost::Message as _;
 
 use super::backup::{CLIENT_BACKUPS_RUNNING_MAX, Job, JobKind, JobState};
 use super::deletion::DELETED_MAX;
-use super::records::{Table, TableState};
+use super::records::Table;
 use super::state::{MetaState, TABLES_MAX};
 use crate::api::quotas::{Owner, Resource, Usage};
 
@@ -54,10 +54,7 @@ impl MetaState {
                 (backups.chain(windows).sum(), BACKUP_BYTES)
             }
             Resource::DeletedStreams => {
-                let is_going = |table: &&Table| {
-                    matches!(table.state(), TableState::Deleting | TableState::Deleted)
-                        && !table.streams.is_empty()
-                };
+                let is_going = |table: &&Table| table.is_closed() && !table.streams.is_empty();
                 (tables().filter(is_going).count(), DELETED_MAX)
             }
         };

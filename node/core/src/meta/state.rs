@@ -674,7 +674,7 @@ impl Edit<'_> {
         cluster.next_table += 1;
         let replicas = leaderless.as_ref().map(|table| table.replication.n);
         self.create_keyspace(&mut cluster, id, partitions, replicas)?;
-        let indexes = self.new_indexes(&mut cluster, &new.indexes)?;
+        let indexes = self.new_indexes(&mut cluster, &new.indexes, partitions)?;
         if is_limited {
             self.state
                 .check_new_partitions(self.state.cluster.next_group)?;

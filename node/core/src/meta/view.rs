@@ -38,7 +38,7 @@ pub struct View {
     pub moving: Vec<GroupId>,
     /// The partitions with a pending split.
     pub splitting: Vec<GroupId>,
-    /// The tables that are being created or updated, or that have an index backfill in progress.
+    /// The tables that are being created, updated or deleted, or that are backfilling an index.
     pub pending_tables: Vec<u64>,
     /// The partitions of leaderless tables.
     pub leaderless: Arc<Vec<Arc<GroupRecord>>>,
@@ -56,7 +56,7 @@ pub struct ViewChanges {
 fn is_pending(table: &Table) -> bool {
     let is_changing = matches!(table.state(), TableState::Creating | TableState::Updating)
         || table.indexes.iter().any(Index::is_in_backfill_phase);
-    is_changing && !table.is_loading()
+    is_changing && !table.is_loading() || table.state() == TableState::Deleting
 }
 
 /// Adds an id to a sorted list, or removes it.

@@ -314,6 +314,9 @@ pub struct ConsumerReport {
     /// The range version that the report applies to.
     #[prost(uint64, tag = "3")]
     pub range_version: u64,
+    /// Whether the partition has committed the deletion of its table.
+    #[prost(bool, tag = "4")]
+    pub is_emptied: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -707,6 +710,9 @@ pub struct NodeReport {
     /// backfilled.
     #[prost(message, repeated, tag = "30")]
     pub consumers: Vec<ConsumerReport>,
+    /// The leaderless tables that are `Deleting` in the view on the sender's disk.
+    #[prost(uint64, repeated, tag = "37")]
+    pub stored_deletions: Vec<u64>,
     /// The version that the node writes ([`Feature::ReportedVersion`](crate::version::Feature)).
     #[cfg(feature = "next")]
     #[prost(uint32, tag = "100")]

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 
 use super::Metadata;
 use crate::consensus::RaftGroup;
-use crate::meta::records::{Index, Stream, Table, TableState};
+use crate::ids::NodeId;
+use crate::meta::records::{GroupRecord, Index, Role, Stream, Table, TableState};
 use crate::meta::wire::{Change, ConsumerReport, EndTable, IndexId};
+use crate::mutants::{Mutant, active};
 use crate::time::Now;
 
 /// The current time, and the durations that lifecycle transitions depend on.
@@ -67,13 +69,30 @@ impl Metadata {
                 self.housekept_at = None;
                 let ready = report.ready.iter().map(|id| (report.group, *id));
                 self.ready_consumers.extend(ready);
+                if report.is_emptied {
+                    self.emptied.insert(report.group);
+                }
             }
+        }
+    }
+
+    /// Records that a node has stored the deletion of these leaderless tables.
+    pub fn on_stored_deletions(&mut self, node: NodeId, tables: &[u64]) {
+        let is_known = |id: &&u64| self.state.tables.contains_key(id);
+        for table in tables.iter().filter(is_known) {
+            self.housekept_at = None;
+            let nodes = self.stored_deletions.entry(*table).or_default();
+            nodes.insert(node.0);
         }
     }
 
     /// Forgets what was reported about a partition that has been deleted.
     pub(super) fn forget_readiness(&mut self, group: u64) {
         self.led.remove(&group);
+        self.emptied.remove(&group);
+        let tables = &self.state.tables;
+        self.stored_deletions
+            .retain(|id, _| tables.contains_key(id));
         let consumers = (group, 0)..=(group, u64::MAX);
         let ready = self.ready_consumers.extract_if(consumers, |_| true);
         ready.for_each(drop);
@@ -138,6 +157,34 @@ impl Metadata {
         changes.extend(drop_streams(table, timing));
     }
 
+    /// Whether no partition of a table that is being deleted can acknowledge another write, even if
+    /// it never hears from the metadata again.
+    ///
+    /// If `blocks_space`, the partitions may be unable to store anything until they are dropped.
+    /// The nodes that are up then count as informed, because they learn of the drop at once.
+    fn has_stopped_writes(&self, table: &Table, blocks_space: bool) -> bool {
+        let informed = self.stored_deletions.get(&table.id);
+        let may_write = |id: &u64| {
+            let node = self.state.nodes.get(id).filter(|it| !it.is_lost());
+            node.is_some_and(|it| it.incarnation > 0 && (!blocks_space || it.down_since_ms > 0))
+                && informed.is_none_or(|nodes| !nodes.contains(id))
+        };
+        let has_stopped = |group: &GroupRecord| {
+            let Some(leaderless) = &table.leaderless else {
+                let voters = group.members.iter().filter(|it| it.role() == Role::Voter);
+                let writers = voters.clone().filter(|it| may_write(&it.node)).count();
+                return self.emptied.contains(&group.id) || 2 * writers <= voters.count();
+            };
+            // A request can choose W = 1. With a sloppy quorum, any node can take its write.
+            let holds = |id: &&u64| {
+                let mut members = group.members.iter().chain(&group.target);
+                leaderless.may_have_hints || members.any(|it| it.node == **id)
+            };
+            !{ self.state.nodes.keys().filter(holds) }.any(may_write)
+        };
+        self.state.groups_of(table.id).all(has_stopped) || active(Mutant::DeletesWithoutPartitions)
+    }
+
     /// Adds the changes that advance a table's deletion to `changes`. Its streams are retained for
     /// their usual time, unless a disk that holds them is low on space. Users delete tables to free
     /// space, and on such a disk a partition could not even commit the deletion of its items.
@@ -145,6 +192,9 @@ impl Metadata {
         let mut members = self.state.groups_of(table.id).flat_map(|g| &g.members);
         let blocks_space = self.reports.any_low_space()
             && members.any(|member| self.reports.low_space(member.node));
+        if !table.is_deleted() && !self.has_stopped_writes(table, blocks_space) {
+            return;
+        }
         if table.streams.is_empty() && table.archives().is_empty() || blocks_space {
             changes.push(Change::DropTable(table.id));
         } else if table.is_deleted() {
@@ -462,6 +512,7 @@ mod tests {
             ..Default::default()
         };
         let report = |group, range_version| ConsumerReport {
+            is_emptied: false,
             group,
             ready: vec![9],
             range_version,
@@ -487,5 +538,76 @@ mod tests {
         metadata.forget_readiness(7);
         assert_eq!(metadata.led, [6].into());
         assert_eq!(metadata.ready_consumers, [(6, 9), (8, 0)].into());
+    }
+
+    #[test]
+    fn a_deletion_waits_for_every_set_of_nodes_that_could_still_write() {
+        use crate::meta::leaderless::LeaderlessTable;
+
+        // The partition is on the nodes 1 to 3. Nodes 2 and 3 are down.
+        let mut state = MetaState::default();
+        for id in 1..=5 {
+            let node = records::Node {
+                id,
+                incarnation: 1,
+                down_since_ms: u64::from(id == 2 || id == 3),
+                ..Default::default()
+            };
+            state.nodes.insert(id, node);
+        }
+        let members = (1..=3).map(|node| records::Member {
+            node,
+            ..Default::default()
+        });
+        let group = GroupRecord {
+            id: 7,
+            table: 1,
+            members: members.collect(),
+            ..Default::default()
+        };
+        state.groups.insert(7, group);
+        state.tables.insert(1, Table::default());
+        // A leaderless table has `Some`, with whether it may have hints.
+        let table = |quorum: Option<bool>| Table {
+            id: 1,
+            leaderless: quorum.map(|may_have_hints| {
+                Box::new(LeaderlessTable {
+                    may_have_hints,
+                    ..Default::default()
+                })
+            }),
+            ..Default::default()
+        };
+        for (quorum, informed, failed, has_stopped) in [
+            (None, &[][..], &[][..], false),
+            (None, &[], &[2], false),
+            (None, &[], &[2, 3], true),
+            (Some(false), &[1, 2], &[], false),
+            (Some(false), &[1, 2], &[3], true),
+            (Some(true), &[1, 2, 3, 4], &[], false),
+            (Some(true), &[1, 2, 3, 4, 5], &[], true),
+        ] {
+            let mut metadata = Metadata::new(ReplicaState::default(), state.clone());
+            for node in informed {
+                metadata.on_stored_deletions(NodeId(*node), &[1]);
+            }
+            for node in failed {
+                metadata.state.nodes.get_mut(node).unwrap().failed = true;
+            }
+            let found = metadata.has_stopped_writes(&table(quorum), false);
+            assert_eq!(found, has_stopped, "{quorum:?} {informed:?} {failed:?}");
+        }
+
+        let mut metadata = Metadata::new(ReplicaState::default(), state);
+        assert!(!metadata.has_stopped_writes(&table(None), true));
+        metadata.state.nodes.get_mut(&2).unwrap().down_since_ms = 0;
+        assert!(metadata.has_stopped_writes(&table(None), true));
+        assert!(!metadata.has_stopped_writes(&table(None), false));
+        metadata.on_consumers_ready(&[ConsumerReport {
+            group: 7,
+            is_emptied: true,
+            ..Default::default()
+        }]);
+        assert!(metadata.has_stopped_writes(&table(None), false));
     }
 }

@@ -134,6 +134,10 @@ pub struct Metadata {
     led: BTreeSet<u64>,
     /// The pairs of partition and consumer (an index or a stream) that were reported ready.
     ready_consumers: BTreeSet<(u64, u64)>,
+    /// The partitions that have committed the deletion of their table.
+    emptied: BTreeSet<u64>,
+    /// By leaderless table that is being deleted: the nodes that have stored that fact.
+    stored_deletions: BTreeMap<u64, BTreeSet<u64>>,
     /// By new index: whether it is in the allocation phase, and when this leader first saw the
     /// current phase, in monotonic µs.
     phases: BTreeMap<u64, (bool, u64)>,
@@ -194,6 +198,8 @@ impl Metadata {
             watchers: BTreeMap::new(),
             led: BTreeSet::new(),
             ready_consumers: BTreeSet::new(),
+            emptied: BTreeSet::new(),
+            stored_deletions: BTreeMap::new(),
             phases: BTreeMap::new(),
             proposed_ready: BTreeMap::new(),
             own_requests: 0,
@@ -321,6 +327,8 @@ impl Metadata {
         self.housekept_at = None;
         self.led.clear();
         self.ready_consumers.clear();
+        self.emptied.clear();
+        self.stored_deletions.clear();
         self.phases.clear();
         self.proposed_ready.clear();
         self.reports.clear();
@@ -611,6 +619,8 @@ impl Metadata {
         self.state = state;
         self.source.clear();
         self.ready_consumers.clear();
+        self.emptied.clear();
+        self.stored_deletions.clear();
         self.serving = false;
     }
 }

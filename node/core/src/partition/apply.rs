@@ -62,9 +62,11 @@ impl Partition {
                 self.leader.deletes.record_delete(&row, timestamp)
             }
             Applied::Entries { is_applied } => self.on_entries_applied(index, is_applied, fx),
-            Applied::Finish { row, is_applied } => {
-                self.on_finish_applied(index, &row, is_applied, fx)
-            }
+            Applied::Finish {
+                ordinal,
+                row,
+                is_applied,
+            } => self.on_finish_applied((index, ordinal), &row, is_applied, fx),
             Applied::Archive { is_applied } => self.on_archive_applied(index, is_applied, fx),
             Applied::Split(child) => self.on_split_applied(group, index, child, fx),
             Applied::Delete(..) | Applied::ConsumerUpdate { .. } => {}

@@ -1,5 +1,5 @@
 //! Puts the writes that a leader evaluates in one step into one log entry. The items of a
-//! `BatchWriteItem` arrive together, and so do the writes of concurrent clients.
+//! `BatchWriteItem` or a transaction arrive together, and so do the writes of concurrent clients.
 //!
 //! ```text
 //!   on_read ─► records ─► evaluate_writes ─► proposals ─► one entry ─► apply: one dedup row
@@ -23,7 +23,7 @@ use crate::wire::{ForwardResponse, RequestId};
 
 /// The limits of an entry with several commands. They are low, because the lag of a replica is
 /// measured in entries.
-const COMMANDS_MAX: usize = 64;
+pub(super) const COMMANDS_MAX: usize = 64;
 const BYTES_MAX: usize = 128 << 10;
 
 /// A write that is evaluated and admitted, and holds its row's latch.
@@ -64,14 +64,28 @@ impl WriteBatch {
     }
 }
 
+/// Returns the log entry for commands that are each encoded as an entry.
+pub(super) fn entry_of(commands: impl Iterator<Item = Bytes>) -> Bytes {
+    let entries = Vec::from_iter(commands);
+    if let [only] = &entries[..] {
+        return only.clone();
+    }
+    let command = Command {
+        kind: Some(CommandKind::Batch(CommandBatch { entries })),
+        ..Default::default()
+    };
+    command.encode_entry()
+}
+
 impl Partition {
     /// Returns whether [`Partition::evaluate_writes`] has work to do.
     pub fn has_writes_to_evaluate(&self) -> bool {
-        !self.leader.batch.records.is_empty()
+        !self.leader.batch.records.is_empty() || self.leader.resolutions.has_unproposed()
     }
 
     /// Evaluates the writes whose records have arrived, and proposes or rejects them.
     pub fn evaluate_writes(&mut self, group: &mut RaftGroup, now: Now, fx: &mut Effects) {
+        self.propose_requested_finishes(group, now, fx);
         for (id, generation, result) in std::mem::take(&mut self.leader.batch.records) {
             // A record that was read before this replica regained leadership may be stale, even if
             // the same request is in flight again.
@@ -115,19 +129,10 @@ impl Partition {
     fn propose_batch(&mut self, group: &mut RaftGroup, fx: &mut Effects) {
         let proposals = std::mem::take(&mut self.leader.batch.proposals);
         self.leader.batch.bytes = 0;
-        let entry = match &proposals[..] {
-            [] => return,
-            [only] => only.entry.clone(),
-            several => {
-                let entries = several.iter().map(|one| one.entry.clone()).collect();
-                let command = Command {
-                    kind: Some(CommandKind::Batch(CommandBatch { entries })),
-                    ..Default::default()
-                };
-                command.encode_entry()
-            }
-        };
-        let proposed = group.propose(entry);
+        if proposals.is_empty() {
+            return;
+        }
+        let proposed = group.propose(entry_of(proposals.iter().map(|it| it.entry.clone())));
         for (ordinal, proposal) in (0..).zip(proposals) {
             self.on_proposed(group, proposal, proposed, ordinal, fx);
         }

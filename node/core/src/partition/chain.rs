@@ -25,7 +25,7 @@ use crate::mutants::{Mutant, active};
 use crate::time::Now;
 use crate::wire::Forward;
 
-/// Returns the write of a request that may be part of a chain. An intent takes an entry of its own,
+/// Returns the write of a request that may be part of a chain. An intent leaves the row unchanged,
 /// and a write from another region may succeed without a command.
 pub(super) fn chainable(forward: &Forward) -> Option<&Write> {
     match &forward.operation {

@@ -105,9 +105,9 @@ pub struct ConsumerUpdate {
     /// The IDs of the streams that end at this command.
     #[prost(uint64, repeated, tag = "5")]
     pub end: Vec<u64>,
-    /// Whether to delete all items, because the table was deleted. Its stream ends at the same
-    /// command. The whole update is skipped while an intent exists, because a committed intent must
-    /// appear in the stream.
+    /// Whether to delete all items, because the table is being deleted. Its stream ends at the
+    /// same command. The whole update is skipped while an intent exists, because a committed intent
+    /// must appear in the stream.
     #[prost(bool, tag = "6")]
     pub empty: bool,
     #[prost(message, optional, tag = "141")]
@@ -147,7 +147,7 @@ impl Partition {
     }
 
     fn needs_emptying(&self, definition: &TableDefinition) -> bool {
-        definition.record.is_deleted() && !self.state.emptied
+        definition.record.is_closed() && !self.state.emptied
     }
 
     /// Returns whether the log holds changes that all consumers have processed.
@@ -183,7 +183,9 @@ impl Partition {
         // An ended stream remains readable.
         let has_ended = |consumer: &Consumer| {
             let mut streams = record.streams.iter();
-            streams.any(|stream| stream.id == consumer.id && stream.ended_ms > 0)
+            streams.any(|stream| {
+                stream.id == consumer.id && (stream.ended_ms > 0 || record.is_closed())
+            })
         };
         let others = consumers
             .iter()

@@ -28,6 +28,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 
+use super::batch::{COMMANDS_MAX, entry_of};
 use super::command::{Command, CommandKind, RowWrite, intent_key};
 use super::{Effect, Effects, Partition, ReadIndexWaiter, ReplyTo, rejection, throttled};
 use crate::admission::{ClassBytes, MemoryKind, SizeClass, Throttle};
@@ -172,12 +173,11 @@ impl Intents {
     }
 
     pub(super) fn put(&mut self, row: Bytes, intent: Intent, batch: &mut Batch) {
-        batch.put(
-            ColumnFamily::State,
-            intent_key(&row),
-            intent.encode_to_vec(),
-        );
-        self.load(row, intent);
+        let stored = Bytes::from(intent.encode_to_vec());
+        batch.put(ColumnFamily::State, intent_key(&row), stored.clone());
+        // The arguments are slices of a log entry, and would keep all its commands in memory.
+        let intent = Intent::decode(stored).expect("the intent has just been encoded");
+        self.load(Bytes::copy_from_slice(&row), intent);
     }
 
     pub(super) fn take(&mut self, row: &Bytes, batch: &mut Batch) -> Option<Intent> {
@@ -210,17 +210,24 @@ struct StatusQuery {
 pub(super) struct Resolutions {
     queries: BTreeMap<Bytes, StatusQuery>,
     next: u64,
-    /// The proposed resolutions by log index, each with its `Finish` request if there is one.
-    proposed: BTreeMap<u64, Option<(Forward, ReplyTo)>>,
+    /// The `Finish` requests of the current step, which share a log entry.
+    unproposed: Vec<(Forward, ReplyTo)>,
+    /// The proposed resolutions by log index and position within the entry, each with its `Finish`
+    /// request if there is one.
+    proposed: BTreeMap<(u64, u32), Option<(Forward, ReplyTo)>>,
 }
 
 impl Resolutions {
+    pub fn has_unproposed(&self) -> bool {
+        !self.unproposed.is_empty()
+    }
+
     pub fn len(&self) -> usize {
         let reads = self
             .queries
             .values()
             .map(|a| a.reads.len() + a.late_reads.len());
-        self.proposed.len() + reads.sum::<usize>()
+        self.unproposed.len() + self.proposed.len() + reads.sum::<usize>()
     }
 }
 
@@ -373,9 +380,10 @@ impl Partition {
             commit,
             commit_timestamp,
         };
-        match self.propose_finish(group, finish, now) {
-            Some(index) => {
-                self.leader.resolutions.proposed.insert(index, None);
+        let command = self.finish_command(group, finish, now);
+        match group.propose(command) {
+            Some((index, _)) => {
+                self.leader.resolutions.proposed.insert((index, 0), None);
                 if let Some(query) = self.leader.resolutions.queries.get_mut(row) {
                     query.resolving = true;
                 }
@@ -479,21 +487,41 @@ impl Partition {
                     .push(ReadIndexWaiter::Reply(reply, to))
             };
         }
-        match self.propose_finish(group, finish.clone(), now) {
-            Some(index) => {
-                self.leader
-                    .resolutions
-                    .proposed
-                    .insert(index, Some((forward, to)));
-            }
-            None => {
-                let throttle = self.admission.reject(Throttle::ReplicationBacklog);
-                fx.reply(to, throttled(&forward, throttle));
+        self.leader.resolutions.unproposed.push((forward, to));
+    }
+
+    /// Proposes the `Finish` requests of this step.
+    pub(super) fn propose_requested_finishes(
+        &mut self,
+        group: &mut RaftGroup,
+        now: Now,
+        fx: &mut Effects,
+    ) {
+        let mut requests = std::mem::take(&mut self.leader.resolutions.unproposed);
+        while !requests.is_empty() {
+            let batch = Vec::from_iter(requests.drain(..requests.len().min(COMMANDS_MAX)));
+            let commands = batch.iter().map(|(forward, _)| match &forward.operation {
+                Some(Operation::Finish(finish)) => self.finish_command(group, finish.clone(), now),
+                _ => unreachable!("`on_finish` has matched the operation"),
+            });
+            let entry = entry_of(commands);
+            let proposed = group.propose(entry);
+            for (ordinal, (forward, to)) in (0..).zip(batch) {
+                if let Some((index, _)) = proposed {
+                    let resolutions = &mut self.leader.resolutions;
+                    resolutions
+                        .proposed
+                        .insert((index, ordinal), Some((forward, to)));
+                } else {
+                    let throttle = self.admission.reject(Throttle::ReplicationBacklog);
+                    fx.reply(to, throttled(&forward, throttle));
+                }
             }
         }
     }
 
-    fn propose_finish(&mut self, group: &mut RaftGroup, finish: Finish, now: Now) -> Option<u64> {
+    /// Returns the encoded command. The caller must propose it before any other.
+    fn finish_command(&mut self, group: &RaftGroup, finish: Finish, now: Now) -> Bytes {
         // Later writes to the row must get later versions, also after a mere condition check.
         self.leader
             .clock
@@ -506,19 +534,18 @@ impl Partition {
             kind: Some(CommandKind::Finish(finish)),
             ..Default::default()
         };
-        let proposed = group.propose(command.encode_entry());
-        proposed.map(|(index, _)| index)
+        command.encode_entry()
     }
 
-    /// Continues the requests that waited for the resolution in log entry `index`.
+    /// Continues the requests that waited for the resolution at this log index and position.
     pub(super) fn on_finish_applied(
         &mut self,
-        index: u64,
+        place: (u64, u32),
         row: &Bytes,
         is_applied: bool,
         fx: &mut Effects,
     ) {
-        let queried = match self.leader.resolutions.proposed.remove(&index) {
+        let queried = match self.leader.resolutions.proposed.remove(&place) {
             Some(Some((forward, to))) => {
                 fx.reply(to, self.empty_response(&forward, is_applied));
                 false
@@ -543,6 +570,7 @@ impl Partition {
     pub(super) fn fail_resolutions(&mut self, leader: u64, fx: &mut Effects) {
         let Resolutions {
             queries,
+            unproposed,
             proposed,
             next,
         } = std::mem::take(&mut self.leader.resolutions);
@@ -551,7 +579,7 @@ impl Partition {
         self.leader.resolutions.next = next;
         let reads = queries.into_values();
         let reads = reads.flat_map(|query| query.reads.into_iter().chain(query.late_reads));
-        let finishes = proposed.into_values().flatten();
+        let finishes = proposed.into_values().flatten().chain(unproposed);
         for (forward, to) in reads.map(|(forward, to, _)| (forward, to)).chain(finishes) {
             let reply = ForwardResponse {
                 leader,

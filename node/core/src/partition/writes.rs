@@ -462,9 +462,9 @@ impl Partition {
             return false;
         };
         match command.kind {
-            Some(CommandKind::Write(_)) => self.add_to_batch(group, proposal, fx),
-            // An intent refers to the bytes of its entry, and would keep a whole batch in memory.
-            _ => self.propose_alone(group, proposal, fx),
+            // A conflict is found outside `evaluate_writes`, which alone proposes the batch.
+            Some(CommandKind::Reject(_)) => self.propose_alone(group, proposal, fx),
+            _ => self.add_to_batch(group, proposal, fx),
         }
         true
     }

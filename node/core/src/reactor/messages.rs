@@ -43,6 +43,7 @@ impl Reactor {
             Ok(Frame::Message(kind)) => self.on_peer_message(from, kind),
             Ok(Frame::Relay { to, is_bulk, frame }) => self.cx.pass_on(from, to, is_bulk, &frame),
             Ok(Frame::Relayed { from, frame }) if from != self.cx.config.node => {
+                self.cx.config.health.on_relayed(from);
                 self.on_frame(from, &frame)
             }
             Ok(Frame::Relayed { .. }) | Err(_) => self.cx.counts.bad_frames += 1,
@@ -102,7 +103,7 @@ impl Reactor {
             PeerMessage::DiskMark(mark) => self.rollback.on_marks(&self.cx, &[mark]),
             PeerMessage::NodeReport(report) => {
                 self.rollback.on_marks(&self.cx, &report.marks);
-                on_node_report(&mut self.cx, report)
+                on_node_report(&mut self.cx, from, report)
             }
             PeerMessage::RegionReport(report) => self.regions.on_report(&self.cx, report),
             PeerMessage::GateRequest(request) => on_gate_request(&mut self.cx, from, request),

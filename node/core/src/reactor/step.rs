@@ -3,7 +3,7 @@
 use super::Reactor;
 use crate::context::combine::combine_writes;
 use crate::context::io::{Input, Output};
-use crate::gateway::{GATEWAY_STEP_US, Requester};
+use crate::gateway::GATEWAY_STEP_US;
 use crate::ids::{GroupId, NodeId};
 use crate::leaderless;
 use crate::partition::split::SplitInit;
@@ -51,6 +51,9 @@ impl Reactor {
         let mut actions = Vec::new();
         self.cx.gateway.on_time(&self.cx.view, now, &mut actions);
         self.execute_gateway_actions(actions);
+        while let Some(node) = self.cx.gateway.late.pop_first() {
+            self.cx.config.health.on_late_response(node);
+        }
         self.leaderless.on_time(&mut self.cx);
         loop {
             if let Some(kind) = self.cx.outbox.local.pop_front() {
@@ -59,7 +62,7 @@ impl Reactor {
                 self.regions.on_outcome(&mut self.cx, token, result);
             } else if let Some(group) = self.cx.due.dirty.pop_first() {
                 self.drive(group);
-            } else {
+            } else if !self.changefeed.send_index_updates(&mut self.cx) {
                 break;
             }
         }
@@ -112,11 +115,10 @@ impl Reactor {
             {
                 self.leaderless.start(&mut self.cx, request);
             }
-            Input::Request(request) => {
-                let token = request.token;
-                if let Some(result) = self.cx.start_request(Requester::Client, request, None) {
-                    self.cx.outbox.push(Output::Reply { token, result });
-                }
+            Input::Request(request) => self.cx.start_client_request(request),
+            Input::Retry(request, silent) => {
+                self.cx.gateway.continue_after(silent);
+                self.cx.start_client_request(request);
             }
             Input::TransactWrite(transact) => {
                 self.coordinator.on_transact_write(&mut self.cx, transact)

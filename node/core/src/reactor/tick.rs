@@ -11,7 +11,7 @@ use crate::replica::heartbeats::tick_groups;
 use crate::replica::membership::drive_members;
 use crate::replica::metadata::{expire_metadata_state, run_control_loops};
 use crate::replica::split::parent::drive_splits;
-use crate::reporting::reports::report_pending_tables;
+use crate::reporting::reports::{report_pending_tables, report_stored_deletions};
 use crate::time::TICK_US;
 
 /// Ticks between attempts to transfer leadership away from a node that is low on disk space.
@@ -107,6 +107,7 @@ impl Reactor {
             self.peer_views.tick(&mut self.cx, is_leader_silent);
             self.publish_admitted_nodes();
             self.meta_client.register(&mut self.cx);
+            report_stored_deletions(&mut self.cx, &self.meta_client, self.views.stored());
         }
         report_pending_tables(&mut self.cx, &self.meta_client);
         if self.reporter.follow_meta_leader(&self.cx.view) || self.cx.ticks % REPORT_TICKS == 1 {

@@ -16,6 +16,9 @@ use crate::store::RecoveredLog;
 use crate::stored::Undecodable;
 use crate::view_log::ViewLog;
 
+/// The tick at which a node logs that it still waits for peers to confirm its disk.
+const UNCONFIRMED_TICK: u64 = 100;
+
 impl Reactor {
     /// Publishes the view that is on the disk, or else the state of the local metadata replica.
     pub(super) fn recover_view(&mut self, logs: &[RecoveredLog]) -> Result<(), Undecodable> {
@@ -103,6 +106,10 @@ impl Reactor {
             return;
         }
         let admitted = self.rollback.admitted_nodes(&self.cx);
+        let has_view = self.views.stored().is_loaded();
+        if self.cx.ticks == UNCONFIRMED_TICK && has_view && admitted.is_empty() {
+            self.emit_about_registration(Kind::NodeUnconfirmed);
+        }
         if admitted == *self.cx.view.admitted_nodes {
             return;
         }
@@ -110,13 +117,17 @@ impl Reactor {
             if self.peer_views.peer_ahead(&self.cx).is_some() {
                 return;
             }
-            let event = Event::new(Kind::NodeUnregistered, Reason::LeaderUnreachable);
-            self.cx
-                .emit(event.with_node(&self.cx.view.state, self.cx.config.node.0));
+            self.emit_about_registration(Kind::NodeUnregistered);
         }
         let mut view = View::clone(&self.cx.view);
         view.admitted_nodes = Arc::new(admitted);
         self.share(view);
+    }
+
+    fn emit_about_registration(&mut self, kind: Kind) {
+        let event = Event::new(kind, Reason::LeaderUnreachable);
+        self.cx
+            .emit(event.with_node(&self.cx.view.state, self.cx.config.node.0));
     }
 
     /// Adopts a view, and brings the replicas and the gateway in line with it.

@@ -169,7 +169,7 @@ pub fn on_meta_watch(cx: &mut Context, from: NodeId, watch: &MetaWatch) {
 }
 
 /// Passes a node's report to the metadata replica.
-pub fn on_node_report(cx: &mut Context, report: NodeReport) {
+pub fn on_node_report(cx: &mut Context, from: NodeId, report: NodeReport) {
     let now = cx.now;
     let timing = timing(cx);
     #[cfg(feature = "next")]
@@ -179,6 +179,7 @@ pub fn on_node_report(cx: &mut Context, report: NodeReport) {
     cx.with_metadata(|metadata, group, _| {
         let pending = !report.leads.is_empty() || !report.consumers.is_empty();
         metadata.on_consumers_ready(&report.consumers);
+        metadata.on_stored_deletions(from, &report.stored_deletions);
         metadata.on_report(group, report, now);
         if pending {
             metadata.housekeeping(group, false, &timing);

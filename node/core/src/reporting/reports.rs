@@ -11,9 +11,9 @@ use crate::context::Context;
 use crate::context::io::Lane;
 use crate::context::replicas::Replica;
 use crate::ids::{GroupId, NodeId, ReplicaId};
-use crate::meta::View;
 use crate::meta::records::TableState;
 use crate::meta::wire::{ConsumerReport, DiskMark, GroupReport, NodeReport};
+use crate::meta::{MetaState, View};
 use crate::meta_client::MetadataClient;
 use crate::partition::membership::{highest_replica, members};
 use crate::replica::snapshot::Snapshots;
@@ -241,6 +241,21 @@ pub fn report_pending_tables(cx: &mut Context, meta_client: &MetadataClient) {
     send_readiness(cx, meta_client, leads, consumers);
 }
 
+/// Reports the leaderless tables whose replicas on this node will never serve again, because
+/// `stored`, the view on the disk, has their deletion.
+pub fn report_stored_deletions(cx: &mut Context, meta_client: &MetadataClient, stored: &MetaState) {
+    let pending = cx.view.pending_tables.iter();
+    let tables = pending.filter_map(|id| stored.tables.get(id));
+    let deleted = tables.filter(|table| table.leaderless.is_some() && table.is_closed());
+    let report = NodeReport {
+        stored_deletions: deleted.map(|table| table.id).collect(),
+        ..Default::default()
+    };
+    if !report.stored_deletions.is_empty() {
+        send_to_candidates(cx, meta_client, &report);
+    }
+}
+
 pub fn report_new_leader(cx: &mut Context, meta_client: &MetadataClient, id: GroupId) {
     let pending = cx
         .view
@@ -252,8 +267,6 @@ pub fn report_new_leader(cx: &mut Context, meta_client: &MetadataClient, id: Gro
     }
 }
 
-/// Sends to every node that may lead the metadata, so the report arrives even if the leader is
-/// not known here.
 fn send_readiness(
     cx: &mut Context,
     meta_client: &MetadataClient,
@@ -271,10 +284,16 @@ fn send_readiness(
             ..Default::default()
         });
     for report in leads.chain(consumers) {
-        for to in meta_client.leader_candidates(&cx.view) {
-            let report = PeerMessage::NodeReport(report.clone());
-            cx.send(to, Target::Group(GroupId::META), Lane::Small, report);
-        }
+        send_to_candidates(cx, meta_client, &report);
+    }
+}
+
+/// Sends to every node that may lead the metadata, so the report arrives even if the leader is
+/// not known here.
+fn send_to_candidates(cx: &mut Context, meta_client: &MetadataClient, report: &NodeReport) {
+    for to in meta_client.leader_candidates(&cx.view) {
+        let report = PeerMessage::NodeReport(report.clone());
+        cx.send(to, Target::Group(GroupId::META), Lane::Small, report);
     }
 }
 

@@ -79,6 +79,9 @@ pub struct Probe {
     /// The latest round of the receiver that has reached the sender.
     #[prost(uint64, tag = "2")]
     pub echo: u64,
+    /// Whether the receiver must send a probe in its next round.
+    #[prost(bool, tag = "9")]
+    pub wants_echo: bool,
     /// The time since that round reached the sender, in µs.
     #[prost(uint64, tag = "6")]
     pub held_us: u64,

@@ -1,5 +1,5 @@
 //! The [`Database`] and the [`Catalog`] of a running node. The router serves reads from the local
-//! engine when that is safe, and sends all other requests to the reactors.
+//! engine or directly from a peer when that is safe, and sends all other requests to the reactors.
 //!
 //! - `global_tables`: replicas in other regions, forwarded calls and conflicts.
 //! - `leaderless`: the contexts and pages of leaderless tables.
@@ -21,6 +21,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use arc_swap::Guard;
 use bytes::Bytes;
 use kv_api::quotas::{Owner, Resource, Usage};
 use kv_core::admission::{MemoryKind, Throttle};
@@ -28,8 +29,9 @@ use kv_core::api::{
     Caller, Consistency, Error, Get, GetResponse, Operation, Page, PageResponse, Response, Rows,
     RowsResponse, Write, WriteResponse,
 };
-use kv_core::health::Symptom;
-use kv_core::ids::GroupId;
+use kv_core::direct_read::{LocalRead, has_healthy_engine};
+use kv_core::ids::{GroupId, NodeId};
+use kv_core::meta::View;
 use kv_core::meta::records::TableState;
 use kv_core::meta::view::Route;
 use kv_core::meta::wire::{Change, MetaRejection, Outcome};
@@ -44,6 +46,7 @@ use tokio::task::block_in_place;
 pub(crate) use self::leaderless::new_context_key;
 pub use self::metered::Metered;
 pub(crate) use self::tables::{create as create_table_of, table_of};
+use crate::runtime::direct_reads::{self, DirectReads};
 use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
 use crate::runtime::reads::{POOL_TIMEOUT, short_query};
@@ -68,6 +71,8 @@ const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub struct Router {
     mailboxes: Arc<Mailboxes>,
     store: Arc<dyn Store>,
+    /// A node without peers has none.
+    direct_reads: Option<Arc<DirectReads>>,
     read_errors: ReadErrors,
     waits_for_indexes: bool,
     /// When the last successful request for the latest revision began, and its result. Callers that
@@ -122,6 +127,7 @@ impl Router {
     pub fn new(
         mailboxes: Arc<Mailboxes>,
         store: Arc<dyn Store>,
+        direct_reads: Option<Arc<DirectReads>>,
         fatal: OnFatal,
         waits_for_indexes: bool,
     ) -> Router {
@@ -133,6 +139,7 @@ impl Router {
             },
             mailboxes,
             store,
+            direct_reads,
             waits_for_indexes,
             barrier: Mutex::new(None),
             table_cache: RwLock::default(),
@@ -162,11 +169,49 @@ impl Router {
         self.mailboxes.clock.now().mono_us + left.as_micros() as u64
     }
 
-    async fn request(
+    /// Executes a get or a page that the local replica cannot serve. `route` is from `view`.
+    async fn forward_read(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        route: Option<&Route>,
+        view: &View,
+        deadline: Instant,
+    ) -> Result<Response, Error> {
+        let outcome = match self.direct_reads.as_ref().zip(route) {
+            Some((direct, route)) => direct.read(caller, operation, route, view, deadline).await,
+            None => direct_reads::Outcome::Failed(operation, None),
+        };
+        match outcome {
+            direct_reads::Outcome::Served((result, memory)) => {
+                self.wait_to_render(memory.bytes()).await;
+                result
+            }
+            direct_reads::Outcome::Failed(operation, silent) => {
+                let group = route.map_or(GroupId::META, |route| route.group.home());
+                self.request_after(caller, operation, group, silent, deadline)
+                    .await
+            }
+        }
+    }
+
+    fn request(
         &self,
         caller: &Caller,
         operation: Operation,
         group: GroupId,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Response, Error>> {
+        self.request_after(caller, operation, group, None, deadline)
+    }
+
+    /// Passes a request to a reactor's gateway. `silent` has not responded to a direct attempt.
+    async fn request_after(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        group: GroupId,
+        silent: Option<NodeId>,
         deadline: Instant,
     ) -> Result<Response, Error> {
         let (reply, response) = oneshot::channel();
@@ -175,6 +220,7 @@ impl Router {
             caller: caller.clone(),
             operation,
             deadline_us: self.deadline_us(deadline),
+            silent,
             reply,
         };
         if self.mailboxes.to_group(group, event).is_err() {
@@ -272,11 +318,6 @@ impl Router {
         Ok(Arc::new(tables::table_of(table)))
     }
 
-    fn has_healthy_engine(&self) -> bool {
-        let health = self.mailboxes.health.assessment();
-        health.symptom != Some(Symptom::SlowReads) && health.damage.is_none()
-    }
-
     /// Begins a read of the local engine, if the read delegate allows it. Call the result after the
     /// read. It returns whether the delegate still allows it.
     fn begin_local<'r>(
@@ -284,23 +325,9 @@ impl Router {
         route: &'r Route,
         consistency: Consistency,
     ) -> Option<impl Fn() -> bool + use<'r>> {
-        if !self.has_healthy_engine() {
-            return None;
-        }
-        let (clock, delegate) = (self.mailboxes.clock, &route.read_delegate);
-        let is_strong = consistency == Consistency::Strong;
-        let guard = if is_strong {
-            delegate.begin_strong_read(route.group.range_version, clock.now())
-        } else {
-            delegate.begin_eventual_read(route.group.range_version, clock.now())
-        }?;
-        Some(move || {
-            if is_strong {
-                delegate.validate_strong_read(guard, clock.now())
-            } else {
-                delegate.validate_eventual_read(guard)
-            }
-        })
+        let (clock, health) = (self.mailboxes.clock, self.mailboxes.health.assessment());
+        let read = LocalRead::begin(route, consistency, &health, clock.now())?;
+        Some(move || read.is_valid(&route.read_delegate, clock.now()))
     }
 
     /// Reads an item from the local engine. Returns `None` if a reactor must handle the request.
@@ -313,7 +340,7 @@ impl Router {
             // Boxed, because the future of every get would otherwise be larger.
             Err(store::Error::NotCached) => match Box::pin(self.get_from_disk(get.clone())).await {
                 Some(got) => got,
-                None if self.has_healthy_engine() => {
+                None if has_healthy_engine(&self.mailboxes.health.assessment()) => {
                     return Err(self.throttled(Throttle::ReadQueue));
                 }
                 None => return Ok(None),
@@ -384,6 +411,7 @@ impl Router {
         caller: &Caller,
         page: Page,
         route: Option<&Route>,
+        view: &View,
         deadline: Instant,
     ) -> Result<PageResponse, Error> {
         if let Some(route) = route.filter(|route| route.group.is_leaderless()) {
@@ -391,17 +419,25 @@ impl Router {
             // Boxed, because the future of every page would otherwise be larger.
             return Box::pin(self.read_merged_page(caller, page, group, deadline)).await;
         }
-        // A local read blocks the request's task, so the pages of a search would take turns.
-        if let Some(route) = route.filter(|_| page.nearest.is_none())
-            && let Some(paged) = self.page_local(route, &page, deadline).await?
-        {
-            return Ok(paged);
-        }
-        let group = route.map_or(GroupId::META, |r| r.group.group());
-        match self
-            .request(caller, Operation::Page(page), group, deadline)
-            .await?
-        {
+        let response = match route {
+            // A local read blocks the request's task, so the pages of a search would take turns.
+            Some(route) if page.nearest.is_some() => {
+                let group = route.group.group();
+                self.request(caller, Operation::Page(page), group, deadline)
+                    .await
+            }
+            _ => {
+                if let Some(route) = route
+                    && let Some(paged) = self.page_local(route, &page, deadline).await?
+                {
+                    return Ok(paged);
+                }
+                // Boxed, because the future of every local page would otherwise be larger.
+                let operation = Operation::Page(page);
+                Box::pin(self.forward_read(caller, operation, route, view, deadline)).await
+            }
+        };
+        match response? {
             Response::Page(paged) => Ok(paged),
             _ => Err(Error::Unavailable(
                 "the partition returned an unexpected response".into(),
@@ -456,13 +492,14 @@ impl Database for Router {
         deadline: Instant,
     ) -> Result<GetResponse, Error> {
         let mut has_waited = false;
-        let group = loop {
+        let view = loop {
             let view = self.mailboxes.view.load();
-            let Some(route) = view.route(&get.row) else {
-                break GroupId::META;
+            let got = match view.route(&get.row) {
+                Some(route) => self.get_local(route, &get).await?,
+                None => None,
             };
-            let Some(got) = self.get_local(route, &get).await? else {
-                break route.group.home();
+            let Some(got) = got else {
+                break Guard::into_inner(view);
             };
             let bytes = got.item.as_ref().map_or(0, |item| item.len());
             if bytes <= LARGE_BYTES || has_waited {
@@ -485,10 +522,9 @@ impl Database for Router {
             .as_ref()
             .map(|_| self.signer(get.table, &get.row).map(Box::new));
         let signer = signer.transpose()?;
-        match self
-            .request(caller, Operation::Get(get), group, deadline)
-            .await?
-        {
+        let (route, operation) = (view.route(&get.row), Operation::Get(get));
+        // Boxed, because the future of every local get would otherwise be larger.
+        match Box::pin(self.forward_read(caller, operation, route, &view, deadline)).await? {
             Response::Get(mut got) => {
                 if let Some(signer) = signer {
                     signer.sign(got.causality.as_deref_mut());
@@ -566,7 +602,7 @@ impl Database for Router {
             part.max_bytes = page.max_bytes.saturating_sub(whole.charged_bytes()).max(1);
             let (from, to) = (part.start.clone(), part.end.clone());
             let paged = self
-                .read_partition_page(caller, part, route, deadline)
+                .read_partition_page(caller, part, route, &view, deadline)
                 .await?;
             whole.count += paged.count;
             whole.scanned += paged.scanned;
@@ -815,7 +851,7 @@ mod tests {
         });
         let store = Arc::new(MemoryStore::default());
         let fatal: OnFatal = Arc::new(|error| panic!("{error}"));
-        Router::new(prepared.mailboxes(), store, fatal, false)
+        Router::new(prepared.mailboxes(), store, None, fatal, false)
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! The channels through which other threads reach the reactors.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -42,6 +42,8 @@ pub enum Event {
         caller: Caller,
         operation: Operation,
         deadline_us: u64,
+        /// The node that has not responded to the direct attempt of a read.
+        silent: Option<NodeId>,
         reply: oneshot::Sender<ChargedResponse>,
     },
     Meta {
@@ -98,6 +100,15 @@ pub type ChargedResponse = (Result<Response, Error>, Charge);
 
 pub type TransactResponse = Result<TransactResult, TransactError>;
 
+/// The reads that peers have served for this node without their reactors.
+#[derive(Debug, Default)]
+pub struct DirectReadCounts {
+    pub strong: AtomicU64,
+    /// The eventually consistent ones, by the peer's zone.
+    pub same_zone: AtomicU64,
+    pub cross_zone: AtomicU64,
+}
+
 /// The reactors' mailboxes, and the state that the reactors publish.
 pub struct Mailboxes {
     pub node: NodeId,
@@ -121,6 +132,7 @@ pub struct Mailboxes {
     pub log_append: Histogram,
     /// Frames that were dropped because a reactor's mailbox was full.
     pub dropped_frames: Counter,
+    pub direct_reads: DirectReadCounts,
     pub(super) drop_log: DropLog,
     pub events: EventLog,
     pub(super) reject_entries: AtomicBool,

@@ -16,6 +16,7 @@
 //! - `health_thread`: the thread that compares the node with its peers.
 //! - `backlog_thread`: the thread that measures how far the engine is behind.
 //! - [`reads`]: engine reads with bounded latency and memory.
+//! - [`direct_reads`]: reads from other nodes that bypass the reactors.
 //! - `read_errors`: keeps the node running after a bad block.
 //! - [`large_responses`]: limits the memory and CPU time of large responses.
 //! - `invalidations`: records changed rows for the proxies of the cache tier.
@@ -30,6 +31,7 @@
 
 mod backlog_thread;
 pub mod clock;
+pub mod direct_reads;
 mod disk_full;
 mod engine_thread;
 mod health_thread;
@@ -276,6 +278,7 @@ impl Prepared {
             suspects: Default::default(),
             log_append: latency_seconds(),
             dropped_frames: Default::default(),
+            direct_reads: Default::default(),
             drop_log: Default::default(),
             events: Default::default(),
             reject_entries: AtomicBool::new(false),

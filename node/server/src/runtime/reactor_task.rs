@@ -200,15 +200,19 @@ impl ReactorTask {
                 caller,
                 operation,
                 deadline_us,
+                silent,
                 reply,
             } => {
-                let token = self.register(Responder::Request(reply));
-                inputs.push(Input::Request(Request {
-                    token,
+                let request = Request {
+                    token: self.register(Responder::Request(reply)),
                     caller,
                     operation,
                     deadline_us,
-                }));
+                };
+                inputs.push(match silent {
+                    Some(node) => Input::Retry(request, node),
+                    None => Input::Request(request),
+                });
             }
             Event::Meta {
                 change,
@@ -655,7 +659,7 @@ fn may_block(output: &Output) -> bool {
 }
 
 /// Executes a read on a thread that may wait for the disk.
-async fn read_blocking(
+pub(super) async fn read_blocking(
     mailboxes: &Arc<Mailboxes>,
     store: &Arc<dyn Store>,
     operation: Operation,

@@ -23,6 +23,7 @@ use crate::backup;
 use crate::config::NodeConfig;
 use crate::exit::ExitStatus;
 use crate::region_transport::Network;
+use crate::runtime::direct_reads::DirectReads;
 use crate::runtime::{self, Hooks, Prepared};
 use crate::storage::disk_errors;
 use crate::transport::{self, TlsFiles, Transport};
@@ -125,7 +126,11 @@ impl Node {
             metrics: transport::Metrics::default(),
         };
         let transport_metrics = transport_config.metrics.clone();
+        let direct_reads =
+            DirectReads::new(prepared.mailboxes(), store.clone(), on_fatal(dir.path()));
+        let direct_reads = Arc::new(direct_reads);
         let inbound = Arc::new(PeerInbound {
+            direct_reads: direct_reads.clone(),
             mailboxes: prepared.mailboxes(),
             fatal: on_fatal(dir.path()),
         });
@@ -153,14 +158,15 @@ impl Node {
             .map(|s| (NodeId(s.id), s.address.clone()))
             .collect();
         transport.set_peers(addresses.clone());
-        let peers = Peers {
+        let peers = Arc::new(Peers {
             transport: OnceLock::new(),
             node,
             seeds: addresses.clone(),
             addresses: parking_lot::Mutex::new(addresses),
-        };
+        });
         // These cannot fail, because nothing else sets the cells.
         let _ = peers.transport.set(transport.clone());
+        let _ = direct_reads.network.set(peers.clone());
         let _ = control.transport.set(transport.clone());
         let certificates = transport.clone();
         let network = Network::new(Box::new(move || certificates.credentials()));
@@ -172,13 +178,14 @@ impl Node {
             version: on_version(dir.path(), Some(transport.clone())),
         };
         let runtime = prepared
-            .start(&runtime_config, store, log, Arc::new(peers), hooks)
+            .start(&runtime_config, store, log, peers, hooks)
             .map_err(|error| start_failure(dir.path(), error))?;
         let drain = Duration::from_secs(config.drain_seconds);
         let parts = Parts {
             runtime,
             control,
             transport: Some((transport, transport_metrics)),
+            direct_reads: Some(direct_reads),
             dir,
             memory_dir: None,
             backup_source: backup::Source::File(config.backup_config.clone()),

@@ -184,6 +184,7 @@ impl Node {
             runtime,
             control,
             transport: None,
+            direct_reads: None,
             dir,
             memory_dir,
             backup_source,

@@ -14,8 +14,9 @@ use kv_probes::causes::describe;
 use super::failure::{Failure, terminate};
 use crate::admin::control::NodeControl;
 use crate::exit::ExitStatus;
+use crate::runtime::direct_reads::DirectReads;
 use crate::runtime::mailbox::Mailboxes;
-use crate::runtime::{FatalError, Network, OnFatal, deliver};
+use crate::runtime::{FatalError, Network, OnFatal};
 use crate::transport::{
     Admission, Gossip, GossipConfig, Hint, Inbound, Lane, LinkEvent, LinkKind, Reason, Transport,
 };
@@ -68,14 +69,13 @@ impl Network for Peers {
 /// Admits peers and delivers their frames to the reactors.
 pub(super) struct PeerInbound {
     pub(super) mailboxes: Arc<Mailboxes>,
+    pub(super) direct_reads: Arc<DirectReads>,
     pub(super) fatal: OnFatal,
 }
 
 impl Inbound for PeerInbound {
     fn deliver(&self, from: NodeId, _: Lane, payloads: Vec<Bytes>) {
-        for payload in payloads {
-            deliver(&self.mailboxes, from, payload);
-        }
+        self.direct_reads.deliver(from, payloads);
     }
 
     fn peer_state(&self, from: NodeId, incarnation: u64) -> Admission {

@@ -25,6 +25,7 @@ use crate::proxy_service;
 use crate::regions::{self, Regions};
 use crate::router::{Metered, Router};
 use crate::runtime::Runtime;
+use crate::runtime::direct_reads::DirectReads;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::{DataDir, MemoryDir, VolumeSize};
 use crate::telemetry::{Metrics, NodeMetrics};
@@ -46,6 +47,7 @@ pub(super) struct Parts {
     pub(super) runtime: Runtime,
     pub(super) control: Arc<NodeControl>,
     pub(super) transport: Option<(Arc<Transport>, transport::Metrics)>,
+    pub(super) direct_reads: Option<Arc<DirectReads>>,
     pub(super) dir: DataDir,
     pub(super) memory_dir: Option<MemoryDir>,
     pub(super) backup_source: backup::Source,
@@ -72,6 +74,7 @@ impl Parts {
         let router = Arc::new(Router::new(
             mailboxes.clone(),
             self.runtime.store.clone(),
+            self.direct_reads,
             on_fatal(self.dir.path()),
             // A dev node stands in for DynamoDB Local, whose users expect an index to reflect
             // earlier writes. In a cluster, that would take a round trip to each leader.
@@ -330,7 +333,7 @@ async fn monitor(
             counts = found;
         }
         metrics.set_clock_offset(clock.update_from_peers(mailboxes.health.clock.peer_offsets()));
-        metrics.update(&counts, control.space.space().ok());
+        metrics.update(&counts, &mailboxes.direct_reads, control.space.space().ok());
         let reactors = mailboxes.inspect(|s| (s.background_share_percent(), s.index_builds()));
         metrics.background.update(reactors.await);
         let reactors = mailboxes.inspect(|reactor| reactor.leaderless_status());

@@ -18,13 +18,19 @@ pub(crate) fn trace_forward(from: NodeId, frame: &Bytes) {
         return;
     };
     let Some(caller) = forward.caller else { return };
-    let trace = caller.trace.as_str();
+    trace_forwarded(&caller.trace, from, forward.group, forward.attempt);
+}
+
+/// Logs at debug level that a peer has forwarded a request, and records a span.
+pub(crate) fn trace_forwarded(trace: &str, from: NodeId, partition: u64, attempt: u32) {
     tracing::debug!(
         request = id_of(trace),
         node = from.0,
-        partition = forward.group,
-        attempt = forward.attempt,
+        partition,
+        attempt,
         "a request was forwarded here"
     );
-    forwarded(trace, from.0, forward.group);
+    if is_exported() {
+        forwarded(trace, from.0, partition);
+    }
 }

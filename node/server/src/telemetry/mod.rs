@@ -29,7 +29,7 @@ mod stderr;
 
 pub use drops::DropLog;
 pub use events::EventLog;
-pub(crate) use forwards::trace_forward;
+pub(crate) use forwards::{trace_forward, trace_forwarded};
 pub use kv_frontend::trace::{TraceError, export_traces, flush_traces};
 pub use logging::{Format, LoggingError, init, log_exit, log_panic};
 pub use metrics::{Metrics, latency_seconds};

@@ -10,6 +10,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::background::BackgroundMetrics;
 use super::quorum::QuorumMetrics;
+use crate::runtime::mailbox::DirectReadCounts;
 
 type IntGauge = Gauge<u64, AtomicU64>;
 type Seconds = Gauge<f64, AtomicU64>;
@@ -30,6 +31,7 @@ pub struct NodeMetrics {
     expired_leases: CopiedCounter,
     follower_leases: CopiedCounter,
     stale_routes: CopiedCounter,
+    direct_reads: CopiedCounter,
     same_zone_reads: CopiedCounter,
     cross_zone_reads: CopiedCounter,
     bad_frames: CopiedCounter,
@@ -163,6 +165,11 @@ impl NodeMetrics {
             "stale_routes",
             "Forwarded requests rejected because the sender's partition metadata was outdated",
             &self.stale_routes,
+        );
+        count(
+            "direct_reads",
+            "Reads that this node forwarded, and that the other node served without its reactor",
+            &self.direct_reads,
         );
         count(
             "same_zone_reads",
@@ -331,7 +338,7 @@ impl NodeMetrics {
         self.registered.set(u64::from(is_registered));
     }
 
-    pub fn update(&self, reports: &[Report], space: Option<Space>) {
+    pub fn update(&self, reports: &[Report], direct: &DirectReadCounts, space: Option<Space>) {
         let sum = |pick: &dyn Fn(&Report) -> u64| reports.iter().map(pick).sum::<u64>();
         set_counter(&self.elections, sum(&|r| r.0.elections));
         set_counter(&self.index_entries, sum(&|r| r.0.index_entries));
@@ -361,8 +368,18 @@ impl NodeMetrics {
         set_counter(&self.follower_leases, sum(&|r| r.0.follower_leases));
         set_counter(&self.expired_leases, sum(&|r| r.0.expired_leases));
         set_counter(&self.stale_routes, sum(&|r| r.0.stale_routes));
-        set_counter(&self.same_zone_reads, sum(&|r| r.0.same_zone_reads));
-        set_counter(&self.cross_zone_reads, sum(&|r| r.0.cross_zone_reads));
+        let [strong, same_zone, cross_zone] =
+            [&direct.strong, &direct.same_zone, &direct.cross_zone]
+                .map(|count| count.load(Ordering::Relaxed));
+        set_counter(&self.direct_reads, strong + same_zone + cross_zone);
+        set_counter(
+            &self.same_zone_reads,
+            same_zone + sum(&|r| r.0.same_zone_reads),
+        );
+        set_counter(
+            &self.cross_zone_reads,
+            cross_zone + sum(&|r| r.0.cross_zone_reads),
+        );
         set_counter(&self.bad_frames, sum(&|r| r.0.bad_frames));
         set_counter(&self.replays, sum(&|r| r.0.replays));
         set_counter(&self.scrubbed_bytes, sum(&|r| r.0.scrubbed_bytes));

@@ -99,7 +99,7 @@ pub fn operation(
             let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
             let message = match &names[..] {
                 [name] => format!("{name} will be restarted"),
-                names => format!("{} will be restarted one after another", names.join(", ")),
+                names => format!("{} will be restarted in turn", names.join(", ")),
             };
             let incarnations: Vec<(u64, u64)> = nodes
                 .iter()

@@ -26,6 +26,7 @@ fn check_stable_encoding<M: Message + Default>(bytes: &Bytes) -> Option<M> {
 pub fn frame(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     let _ = wire::health::Probe::of_frame(&bytes);
+    let _ = wire::direct::DirectFrame::decode(&bytes);
     let Ok(target) = wire::target(&bytes) else {
         return;
     };

@@ -166,6 +166,10 @@ impl World {
             operation,
             deadline_us,
         };
+        // The gateway's own first attempt is needed whenever no peer qualifies.
+        if self.random.chance(500) {
+            return self.forward(open.node, reactor, request);
+        }
         self.deliver(open.node, reactor, Input::Request(request));
     }
 

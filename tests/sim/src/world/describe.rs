@@ -6,6 +6,9 @@ use kv_core::wire;
 
 /// Describes a frame.
 pub(super) fn describe_frame(frame: &Bytes) -> String {
+    if let Some(Ok(direct)) = wire::direct::DirectFrame::decode(frame) {
+        return abbreviate(&format!("{direct:?}"));
+    }
     match wire::decode(frame, |_| true) {
         Ok(wire::Frame::Message(kind)) => abbreviate(&format!("{kind:?}")),
         Ok(wire::Frame::Raft(messages)) => {

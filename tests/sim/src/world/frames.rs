@@ -103,6 +103,9 @@ impl World {
             let now_us = receiver.clock.mono_us(self.at_us);
             return receiver.health.on_probe(NodeId(from), probe, now_us);
         }
+        if self.on_direct_frame(node, from, &frame) {
+            return;
+        }
         let Ok(receivers) = wire::receivers(&frame, REACTORS) else {
             return self.fail(format!("node {from} sent an undecodable frame"));
         };

@@ -70,6 +70,7 @@ impl World {
         self.trace
             .note(at, &[3, id], || format!("node {id} crashes"));
         self.counts.crashes += 1;
+        self.abandon_direct_reads(id);
         let cores: Vec<_> = self
             .node(id)
             .slots

@@ -13,6 +13,7 @@
 mod checks;
 mod clients;
 mod describe;
+mod direct_reads;
 pub(crate) mod engine;
 mod event_queue;
 mod frames;
@@ -82,6 +83,9 @@ pub(super) const QUIET_US: u64 = 3_000_000;
 /// An event on one node.
 #[derive(Debug)]
 pub(super) enum LocalEvent {
+    /// The direct read with this number checks whether it should go on waiting.
+    CheckDirectRead(u64),
+    ServeDirectRead(Box<direct_reads::Serving>),
     Frame {
         from: u64,
         frame: Bytes,
@@ -174,6 +178,8 @@ pub struct World {
     pub(super) copies: Copies,
     /// The deferred events of suspended nodes.
     parked: BTreeMap<u64, Vec<LocalEvent>>,
+    /// The direct reads that wait for a peer, by their client's token.
+    direct_reads: BTreeMap<u64, direct_reads::Waiting>,
     pub(super) network: Network,
     pub(super) workload: Workload,
     pub(super) ledger: Ledger,
@@ -306,6 +312,7 @@ impl World {
             was_balanced: false,
             port: None,
             traffic: None,
+            direct_reads: BTreeMap::new(),
             requests: None,
             expects_findings: false,
             next_uuid: 0,
@@ -553,6 +560,8 @@ impl World {
                     self.step(node, reactor);
                 }
             }
+            LocalEvent::CheckDirectRead(number) => self.check_direct_read(node, number),
+            LocalEvent::ServeDirectRead(serving) => self.serve_direct_read(node, serving),
             LocalEvent::Synced => self.synced(node),
             LocalEvent::HealthTick => self.tick_health(node),
             LocalEvent::BackupWorkers(sleep) => self.poll_backup_workers(node, sleep),

@@ -16,8 +16,8 @@ use crate::stored::{self, Undecodable};
 use crate::time::HlcTimestamp;
 
 /// The maximum number of index entries in one request.
-const ENTRIES_MAX: usize = 256;
-const ENTRIES_BYTES: usize = 512 << 10;
+pub(super) const ENTRIES_MAX: usize = 256;
+pub(super) const ENTRIES_BYTES: usize = 512 << 10;
 
 /// By index row: the version and the projected item, or `None` if the entry is deleted.
 pub type ByRow = BTreeMap<Bytes, (u64, Option<Bytes>)>;

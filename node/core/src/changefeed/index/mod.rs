@@ -2,13 +2,14 @@
 //!
 //! - `propagate` sends the index entries of each change.
 //! - [`backfill`] sends those of the items that predate the index.
-//! - `entries` derives the entries.
+//! - `entries` derives the entries, and `outgoing` combines those for one partition.
 //! - `tombstone_gc` purges the tombstones that deleted entries leave, once they are behind the
 //!   safe point. After a split, `await_parent` holds it back.
 
 pub(super) mod await_parent;
 pub mod backfill;
 pub(super) mod entries;
+pub(super) mod outgoing;
 pub(super) mod propagate;
 pub(super) mod tombstone_gc;
 

@@ -101,7 +101,8 @@ fn record_at(cx: &Context, group: u64, epoch: u64) -> Option<Arc<GroupRecord>> {
     let is_current = record.quorum_epoch() == epoch
         || active(Mutant::CopiesBeforeEpoch) && record.quorum_epoch() > epoch;
     let is_own = record.is_leaderless() && cx.owns(GroupId(record.root));
-    (cx.serves_partitions() && is_own && is_current).then(|| record.clone())
+    let is_open = (cx.view.state.tables.get(&record.table)).is_some_and(|it| !it.is_closed());
+    (cx.serves_partitions() && is_own && is_current && is_open).then(|| record.clone())
 }
 
 fn is_current(cx: &Context, group: &GroupRecord) -> bool {

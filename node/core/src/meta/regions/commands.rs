@@ -353,7 +353,7 @@ impl Edit<'_> {
     }
 
     fn live_table(&self, id: u64) -> Result<Table> {
-        let is_live = |t: &&Table| !matches!(t.state(), TableState::Deleting | TableState::Deleted);
+        let is_live = |t: &&Table| !t.is_closed();
         match self.state.tables.get(&id).filter(is_live) {
             Some(table) => Ok(table.clone()),
             None => reject(MetaRejection::InUse, "the table is being deleted"),

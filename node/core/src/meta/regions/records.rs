@@ -4,7 +4,7 @@ use prost::Message;
 
 use super::{RegionHistory, SchemaRegister};
 use crate::api::regions::{Replica, ReplicaStatus};
-use crate::meta::records::{Table, TableState};
+use crate::meta::records::Table;
 
 /// The maximum number of peers of a cluster.
 pub const PEERS_MAX: usize = 8;
@@ -226,7 +226,7 @@ impl GlobalTable {
 impl Table {
     /// Returns the replication state, unless the table never had a replica or is being deleted.
     pub fn live_global(&self) -> Option<&GlobalTable> {
-        let is_deleted = matches!(self.state(), TableState::Deleting | TableState::Deleted);
+        let is_deleted = self.is_closed();
         self.global.as_deref().filter(|_| !is_deleted)
     }
 

@@ -229,9 +229,47 @@ fn entries_are_bounded_and_follow_the_timestamps() {
     }
     leader.evaluate();
     let entries = leader.commit();
-    assert_eq!(lengths(&entries), [2, 1, 2]);
+    assert_eq!(lengths(&entries), [5]);
     let all = commands(&entries).concat();
     assert!(all.is_sorted_by(|a, b| a.timestamp < b.timestamp));
+}
+
+#[test]
+fn a_transaction_takes_one_entry_to_prepare_and_one_to_finish() {
+    let mut leader = Leader::new();
+    for n in 0..25 {
+        let prepare = Prepare {
+            write: put(n, 10),
+            ..Default::default()
+        };
+        leader.request(n, Operation::Prepare(prepare));
+    }
+    leader.evaluate();
+    let entries = leader.commit();
+    assert_eq!(
+        (lengths(&entries), leader.take_replies().len()),
+        (vec![25], 25)
+    );
+    // An intent that shared the entry's memory would keep all of it.
+    let intent = leader.partition.state.intents().get(&put(0, 10).row);
+    let row = &intent.unwrap().write.as_ref().unwrap().row;
+    assert!(!entries[0].data.as_ptr_range().contains(&row.as_ptr()));
+
+    for n in 0..25 {
+        let finish = crate::api::Finish {
+            row: put(n, 10).row,
+            commit: n > 0,
+            ..Default::default()
+        };
+        leader.request(100 + n, Operation::Finish(finish));
+    }
+    leader.evaluate();
+    assert_eq!(lengths(&leader.commit()), [25]);
+    let replies = leader.take_replies();
+    assert!(replies.len() == 25 && replies.iter().all(|it| it.rejection.is_none()));
+    assert!(!leader.partition.has_intents());
+    assert_eq!(leader.stored(ColumnFamily::Data).len(), 24);
+    assert_eq!(leader.stored(ColumnFamily::ChangeLog).len(), 24);
 }
 
 #[test]

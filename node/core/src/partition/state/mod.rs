@@ -51,6 +51,8 @@ pub(super) enum Applied {
         is_applied: bool,
     },
     Finish {
+        /// The position within the entry.
+        ordinal: u32,
         row: Bytes,
         is_applied: bool,
     },
@@ -157,7 +159,10 @@ impl PartitionState {
                 let commands = commands.entries.iter().map(Command::decode_committed);
                 self.apply_requests(commands, entry, batch, applied)?;
             }
-            kind @ (CommandKind::Write(_) | CommandKind::Prepare(_) | CommandKind::Reject(_)) => {
+            kind @ (CommandKind::Write(_)
+            | CommandKind::Prepare(_)
+            | CommandKind::Reject(_)
+            | CommandKind::Finish(_)) => {
                 let kind = Some(kind);
                 let commands = std::iter::once(Ok(Command { kind, ..command }));
                 self.apply_requests(commands, entry, batch, applied)?;
@@ -171,15 +176,6 @@ impl PartitionState {
                     self.change_rows(&changes.counts, changes.rows, batch);
                 }
                 applied.push(Applied::Entries { is_applied });
-            }
-            CommandKind::Finish(finish) => {
-                let is_applied = is_current && self.replica.holds(&finish.row);
-                if is_applied {
-                    self.advance_time(timestamp);
-                    self.finish_intent(&finish, timestamp, entry.index, batch, applied)?;
-                }
-                let row = finish.row;
-                applied.push(Applied::Finish { row, is_applied });
             }
             CommandKind::UpdateConsumers(change) => {
                 let is_applied = is_current && (!change.empty || self.intents.is_empty());

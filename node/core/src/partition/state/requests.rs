@@ -48,8 +48,8 @@ impl PartitionState {
         self.requests.store(self.replica.group(), index, row, batch);
     }
 
-    /// Applies the writes, prepares or rejections of one entry, and records their requests in one
-    /// row of the dedup table.
+    /// Applies the writes, prepares, rejections or resolutions of one entry, and records their
+    /// requests in one row of the dedup table.
     pub(super) fn apply_requests(
         &mut self,
         commands: impl Iterator<Item = Result<Command, Error>>,
@@ -62,6 +62,23 @@ impl PartitionState {
         let mut was_applied = false;
         for (ordinal, command) in (0..).zip(commands) {
             let command = command?;
+            if let Some(CommandKind::Finish(finish)) = &command.kind {
+                let is_applied = command.term == entry.term
+                    && command.range_version == self.replica.range_version
+                    && self.replica.holds(&finish.row);
+                if is_applied {
+                    self.advance_time(command.timestamp);
+                    let place = (entry.index, ordinal);
+                    self.finish_intent(finish, command.timestamp, place, batch, applied)?;
+                }
+                let row = finish.row.clone();
+                applied.push(Applied::Finish {
+                    ordinal,
+                    row,
+                    is_applied,
+                });
+                continue;
+            }
             let result = if was_applied || !command.is_chained {
                 self.apply_request(command, entry, ordinal, &mut row, batch, applied)?
             } else {
@@ -155,11 +172,11 @@ impl PartitionState {
     }
 
     /// Commits or discards the intent that `finish` names, if the row still has it.
-    pub(super) fn finish_intent(
+    fn finish_intent(
         &mut self,
         finish: &Finish,
         timestamp: u64,
-        index: u64,
+        (index, ordinal): (u64, u32),
         batch: &mut Batch,
         applied: &mut Vec<Applied>,
     ) -> Result<(), Error> {
@@ -173,7 +190,11 @@ impl PartitionState {
                 timestamp,
                 commit_timestamp: finish.commit_timestamp.max(intent.prepared_at),
                 index,
-                ordinal: 0,
+                ordinal: if active(Mutant::FinishesShareChangeKey) {
+                    0
+                } else {
+                    ordinal
+                },
             };
             let entries = write.entries.iter_mut().map(|change| &mut change.record);
             for record in entries.chain([&mut write.record]).flatten() {

@@ -141,7 +141,7 @@ fn a_misplaced_command_is_an_error() {
         without_id.encode_entry(),
         encoded(CommandKind::Meta(Default::default())),
         encoded(CommandKind::Batch(CommandBatch {
-            entries: vec![encoded(CommandKind::Finish(Finish::default()))],
+            entries: vec![encoded(CommandKind::Archive(Default::default()))],
         })),
     ] {
         assert!(

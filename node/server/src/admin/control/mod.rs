@@ -170,7 +170,8 @@ impl NodeControl {
         }
         if !self.is_registered(&view) && !view.admitted_nodes.contains(&self.node) {
             return Some(
-                "this node has not registered its latest start with the metadata leader yet",
+                "this node has not registered its latest start with the metadata leader yet, and \
+                 too few peers have confirmed that its volume is not an old copy",
             );
         }
         None
