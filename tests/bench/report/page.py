@@ -6,6 +6,7 @@ Each benchmark has a file in docs/benchmarks/, so the results of separate runs c
 page. Every number on the page comes from these files.
 """
 
+import contextlib
 import json
 import re
 import sys
@@ -15,9 +16,10 @@ from pathlib import Path
 #: The sections of the page, with the benchmarks whose tables they show. `make bench` runs these.
 #: A last section has the tables of all other benchmarks that have stored results.
 SECTIONS = {
-    "Against etcd": ["cluster", "mixed", "latency"],
+    "More nodes": ["scaling"],
+    "Against etcd and PostgreSQL": ["cluster", "mixed", "latency", "postgres"],
     "One node": ["get", "put", "query"],
-    "Hot items and returned items": ["counters", "returned"],
+    "Hot items, indexes and transactions": ["counters", "entries", "returned"],
     "Loading and scanning": ["batch", "scan"],
     "Vector search": ["vectors"],
     "YCSB": ["ycsb", "consistency"],
@@ -27,18 +29,41 @@ SECTIONS = {
     "The cache tier": ["cache", "writeback"],
 }
 PARTS = [part for parts in SECTIONS.values() for part in parts]
-#: The README shows the first plot of this benchmark.
-MAIN = "cluster"
+#: The README shows the first plot of each of these benchmarks.
+MAIN = ("scaling", "cluster")
 README_PLOT = re.compile(r"(?<=<!-- begin: benchmark plot -->\n).*?(?=<!-- end: benchmark)", re.S)
 #: The rows of other systems contain one of these names.
-RIVALS = ("etcd", "constant handler")
+RIVALS = ("etcd", "PostgreSQL", "constant handler")
 #: From this percentage of CPU steal time, latencies mostly reflect the hypervisor.
 STOLEN_PERCENT = 5
 
-METHOD = """\
+TITLE = """\
 <!-- `make bench` generates this page. Edit tests/bench/report/page.py instead. -->
 
 # Benchmarks
+"""
+
+#: The points of the summary. Each placeholder is the result of the benchmark's first target that
+#: contains the text after the colon. A point is left out if its benchmark has no results.
+SUMMARY = [
+    "**More nodes serve more requests.** Twelve nodes serve {scaling:Strongly consistent gets, 12} times as "
+    "many strongly consistent reads as three, and {scaling:Puts, 12} times as many writes. A larger "
+    "cluster forwards more of its reads.",
+    "**Against etcd,** three nodes serve {cluster:Put 1000 B} times as many durable writes of 1 KB, and "
+    "{cluster:Read 1000 B} times as many linearizable reads.",
+    "**Against PostgreSQL** with two standbys, they serve {postgres:64 connections} times as many writes "
+    "from 64 connections, and {postgres:1 connection} times as many from one.",
+    "**Indexes and transactions have a price.** Five global indexes leave {entries:indexes: throughput} of "
+    "the rate of puts. Transactions run at {entries:items: throughput} of the rate of batches. Those that "
+    "all change one item commit {counters:Transactions} times per second on a cloud volume.",
+]
+CAVEAT = """\
+All servers shared one small machine, so rely on the ratios and not on the absolute figures. We have
+not measured Amazon DynamoDB or ScyllaDB. Measure your own workload before you decide.
+"""
+
+METHOD = """\
+## Method
 
 This page has all results of `make bench`, including those that miss their target.
 [Building and testing](testing.md#benchmarks) explains how to run it, and
@@ -111,7 +136,7 @@ def plot(table, file):
         values = [dict(cells).get(column) for _, cells in table["rows"]]
         bars = panel.barh(names, [value or 0 for value in values], color=colors)
         panel.bar_label(bars, [number(value) for value in values], padding=3)
-        is_higher_better = column.startswith(("Operations per", "Items per", "MB per"))
+        is_higher_better = column.startswith(("Operations per", "Items per", "MB per")) or table["title"].startswith("Requests per")
         panel.set_title(f"{column}\n({'higher' if is_higher_better else 'lower'} is better)", size=9)
         panel.margins(x=0.25)
         panel.set_xticks([])
@@ -147,6 +172,19 @@ def results_of(part, results):
         percent = results[part]["stolen_percent"] or 0
         if percent >= STOLEN_PERCENT and any(column.startswith("p99") for column in columns):
             yield f"CPU steal was {percent}% during this run, so its latencies are unreliable.\n"
+
+
+def summary(results):
+    def result_of(match):
+        return next(found for what, found, _ in results[match[1]]["targets"] if match[2] in what)
+
+    points = []
+    for point in SUMMARY:
+        with contextlib.suppress(KeyError, StopIteration):
+            text = re.sub(r"\{(\w+):([^}]*)\}", result_of, point)
+            points.append(textwrap.fill(text, 100, initial_indent="- ", subsequent_indent="  ") + "\n")
+    if points:
+        yield from ("## Summary\n", "".join(points), CAVEAT)
 
 
 def targets(results):
@@ -185,7 +223,7 @@ def stolen(percent):
 
 def page(results):
     """Returns the text of the page. `results` has the stored results by benchmark."""
-    blocks = [METHOD, *targets(results)]
+    blocks = [TITLE, *summary(results), METHOD, *targets(results)]
     others = [part for part, result in results.items() if part not in PARTS and result["tables"]]
     for title, parts in (SECTIONS | ({"Other benchmarks": others} if others else {})).items():
         blocks.append(f"## {title}\n")
@@ -194,10 +232,10 @@ def page(results):
 
 
 def readme(text, results):
-    """Returns the README with the main plot, if that benchmark has results."""
-    name = f"{MAIN}-1.svg"
-    table = plots_of(results).get(name)
-    image = f"![{table['title']}](docs/benchmarks/{name})\n" if table else ""
+    """Returns the README with the main plots of the benchmarks that have results."""
+    plots = plots_of(results)
+    names = [name for part in MAIN if (name := f"{part}-1.svg") in plots]
+    image = "\n".join(f"![{plots[name]['title']}](docs/benchmarks/{name})\n" for name in names)
     assert README_PLOT.search(text), "README.md lacks the comments around its benchmark plot"
     return README_PLOT.sub(lambda _: image, text)
 

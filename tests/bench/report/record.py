@@ -39,12 +39,14 @@ def commit():
     return output("git", "rev-parse", "--short", "HEAD") + (" with changes" if is_changed else "")
 
 
-def versions(etcd):
+def versions(etcd, postgres):
     workspace = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]
     found = [f"ringkv {workspace['package']['version']}"]
     found.append(f"Rust {output('rustc', '--version').split()[1]}")
     if etcd:
         found.append(f"etcd {output(etcd, '--version').split()[2]}")
+    if postgres:
+        found.append(f"PostgreSQL {output(postgres / 'postgres', '--version').split()[2]}")
     return found
 
 
@@ -56,6 +58,7 @@ def main():
     parser.add_argument("--seconds", required=True, type=int)
     parser.add_argument("--data", required=True)
     parser.add_argument("--etcd")
+    parser.add_argument("--postgres", type=Path)
     parser.add_argument("--seaweedfs", help="ignored, because it is not compared with ringkv")
     arguments = parser.parse_args()
     results = json.loads(arguments.results.read_text()) | {
@@ -64,7 +67,7 @@ def main():
         "date": datetime.date.today().isoformat(),
         "machine": machine(arguments.data),
         "seconds": arguments.seconds,
-        "versions": versions(arguments.etcd),
+        "versions": versions(arguments.etcd, arguments.postgres),
     }
     arguments.output.parent.mkdir(parents=True, exist_ok=True)
     arguments.output.write_text(json.dumps(results, indent=1, ensure_ascii=False) + "\n")

@@ -1,5 +1,5 @@
-//! Limits the memory of processes with cgroups (version 1 or 2). This requires permission to create
-//! cgroups.
+//! Limits the memory and the CPU time of processes with cgroups (version 1 or 2). This requires
+//! permission to create cgroups.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -13,32 +13,69 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// processes have exited.
 #[derive(Debug)]
 pub struct MemoryLimits {
-    /// The cgroup that contains those of the processes.
-    parent: PathBuf,
-    limit_file: &'static str,
+    parent: Parent,
     bytes: u64,
+}
+
+/// The cgroup that contains those of the processes.
+#[derive(Debug)]
+struct Parent {
+    path: PathBuf,
+    is_v1: bool,
+}
+
+impl Parent {
+    fn new(controller: &str) -> anyhow::Result<Parent> {
+        let (root, name) = (
+            Path::new("/sys/fs/cgroup"),
+            format!("ringkv-bench-{}", std::process::id()),
+        );
+        let is_v1 = root.join(controller).is_dir();
+        let path = root.join(if is_v1 { controller } else { "" }).join(name);
+        std::fs::create_dir(&path)
+            .with_context(|| format!("cannot create {}: run as root", path.display()))?;
+        let parent = Parent { path, is_v1 };
+        if !is_v1 {
+            std::fs::write(
+                parent.path.join("cgroup.subtree_control"),
+                format!("+{controller}"),
+            )?;
+        }
+        Ok(parent)
+    }
+}
+
+/// A CPU limit for each of some processes. Drop this after they have exited.
+#[derive(Debug)]
+pub struct CpuLimits(Parent);
+
+impl CpuLimits {
+    /// The period of the limits, which Kubernetes uses too, in µs.
+    const PERIOD_US: u64 = 100_000;
+
+    pub fn new() -> anyhow::Result<CpuLimits> {
+        Parent::new("cpu").map(CpuLimits)
+    }
+
+    /// Limits a running process to this share of one core.
+    pub fn limit(&self, pid: u32, percent: u64) -> anyhow::Result<()> {
+        let (group, period) = (self.0.path.join(pid.to_string()), Self::PERIOD_US);
+        std::fs::create_dir(&group)?;
+        let quota = period * percent / 100;
+        if self.0.is_v1 {
+            std::fs::write(group.join("cpu.cfs_period_us"), period.to_string())?;
+            std::fs::write(group.join("cpu.cfs_quota_us"), quota.to_string())?;
+        } else {
+            std::fs::write(group.join("cpu.max"), format!("{quota} {period}"))?;
+        }
+        Ok(std::fs::write(group.join("cgroup.procs"), pid.to_string())?)
+    }
 }
 
 impl MemoryLimits {
     pub fn new(bytes: u64) -> anyhow::Result<MemoryLimits> {
-        let is_v1 = Path::new("/sys/fs/cgroup/memory").is_dir();
-        let (root, limit_file) = if is_v1 {
-            ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
-        } else {
-            ("/sys/fs/cgroup", "memory.max")
-        };
-        let parent = Path::new(root).join(format!("ringkv-bench-{}", std::process::id()));
-        std::fs::create_dir(&parent)
-            .with_context(|| format!("cannot create {}: run as root", parent.display()))?;
-        let limits = MemoryLimits {
-            parent,
-            limit_file,
-            bytes,
-        };
-        if !is_v1 {
-            std::fs::write(limits.parent.join("cgroup.subtree_control"), "+memory")?;
-        }
-        Ok(limits)
+        let parent = Parent::new("memory")?;
+        Ok(MemoryLimits { parent, bytes })
     }
 
     /// Returns the commands that move a shell into a cgroup of its own. A node sizes its caches at
@@ -47,7 +84,12 @@ impl MemoryLimits {
     /// The cgroup is named after the working directory, which is the node's. A restarted node thus
     /// returns to the cgroup that holds its page cache.
     pub fn script(&self) -> String {
-        let (parent, file, bytes) = (self.parent.display(), self.limit_file, self.bytes);
+        let (parent, bytes) = (self.parent.path.display(), self.bytes);
+        let file = if self.parent.is_v1 {
+            "memory.limit_in_bytes"
+        } else {
+            "memory.max"
+        };
         format!(
             "group={parent}/$(basename \"$(pwd)\")\nmkdir -p \"$group\"\n\
              echo {bytes} > \"$group/{file}\"\necho $$ > \"$group/cgroup.procs\""
@@ -55,13 +97,13 @@ impl MemoryLimits {
     }
 }
 
-impl Drop for MemoryLimits {
+impl Drop for Parent {
     fn drop(&mut self) {
-        let entries = std::fs::read_dir(&self.parent).into_iter().flatten();
+        let entries = std::fs::read_dir(&self.path).into_iter().flatten();
         for entry in entries.flatten().filter(|entry| entry.path().is_dir()) {
             remove(&entry.path());
         }
-        remove(&self.parent);
+        remove(&self.path);
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! - [`cases`]: the benchmarks, including the comparisons with etcd.
 //! - [`process`]: starts servers and measures their CPU time and memory.
-//! - [`cgroup`]: limits the memory of servers.
+//! - [`cgroup`]: limits the memory and the CPU time of servers.
 //! - [`clients`]: clients for the DynamoDB API and for etcd.
 //! - [`load`]: closed and open loops, with 64 connections by default.
 //! - [`proxy`]: a slow link between regions.
@@ -66,6 +66,12 @@ enum Part {
     Mixed,
     /// Three nodes: the latency at a fixed rate of half the capacity, against etcd.
     Latency,
+    /// Three nodes: durable puts, against PostgreSQL with two standbys.
+    Postgres,
+    /// The throughput of 3, 6 and 12 nodes that each have a tenth of a core. Needs root.
+    Scaling,
+    /// The Raft entries and the throughput of writes with indexes, and of transactions.
+    Entries,
     /// ADD on one item, on Zipfian keys and on uniform keys, with slow syncs.
     Counters,
     /// The rate at which writes return items, on nodes with 512 MiB. Needs root.
@@ -179,6 +185,9 @@ pub struct Setup {
     /// The etcd binary.
     #[arg(long)]
     etcd: Option<PathBuf>,
+    /// The directory of PostgreSQL's programs.
+    #[arg(long)]
+    postgres: Option<PathBuf>,
     /// The SeaweedFS binary.
     #[arg(long)]
     seaweedfs: Option<PathBuf>,
@@ -242,6 +251,9 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
         Part::Cluster => cases::cluster::run(setup, report).await,
         Part::Mixed => cases::cluster::mixed(setup, report).await,
         Part::Latency => cases::cluster::latency(setup, report).await,
+        Part::Postgres => cases::postgres::run(setup, report).await,
+        Part::Scaling => cases::scaling::run(setup, report).await,
+        Part::Entries => cases::entries::run(setup, report).await,
         Part::Counters => cases::counters::run(setup, report).await,
         Part::Returned => cases::returned::run(setup, report).await,
         Part::Batch => cases::batch::run(setup, report).await,

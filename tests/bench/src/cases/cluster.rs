@@ -22,7 +22,7 @@ use crate::report::{P50, P99, Report, SERVER_CPU, THROUGHPUT};
 const READ_WARM_UP: Duration = Duration::from_secs(5);
 const PUT_WARM_UP: Duration = Duration::from_secs(1);
 /// The minimum throughput of [`MIX`], as a multiple of etcd's.
-const MIX_TARGET: f64 = 2.5;
+const MIX_TARGET: f64 = 3.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Workload {

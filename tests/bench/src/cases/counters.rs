@@ -1,5 +1,6 @@
 //! Measures `ADD` on one small item, on Zipfian keys and on uniform keys, with the slow syncs of a
 //! cloud volume. Afterwards, each counter must equal the number of its acknowledged additions.
+//! Then it measures transactions that all change one counter.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,6 +23,10 @@ const KEYS: u64 = 10_000;
 const ONE_ITEM_RATE_MIN: f64 = 0.5;
 const ZIPFIAN_RATE_MIN: f64 = 0.8;
 const ZIPFIAN_P99_MAX: f64 = 2.0;
+/// The key that all transactions change, their clients, and the target per second.
+const SHARED: &str = "shared";
+const TRANSACTORS: usize = 16;
+const COMMITS_MIN: f64 = 150.0;
 
 /// A connection that adds 1 to one of the first `count` counters.
 struct Adder {
@@ -81,6 +86,84 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
          key gets 9.8% of the requests. Afterwards, every counter equaled the number of its \
          acknowledged additions, which were {additions} in total."
     ));
+    shared_counter(setup, report, &servers, &pids).await
+}
+
+/// A connection whose transactions each add 1 to a shared counter and to a counter of their own.
+struct Transactor {
+    link: Link,
+    /// The committed and the cancelled transactions of all connections.
+    counts: Arc<[AtomicU64; 2]>,
+}
+
+impl Connection for Transactor {
+    async fn call(&mut self, n: u64) -> anyhow::Result<()> {
+        let add = |id: String| {
+            json!({"Update": {
+                "TableName": TABLE,
+                "Key": {"id": {"S": id}},
+                "UpdateExpression": "ADD n :one",
+                "ExpressionAttributeValues": {":one": {"N": "1"}},
+            }})
+        };
+        let items = [add(SHARED.to_owned()), add(format!("own-{n}"))];
+        loop {
+            let token = rand::random::<u64>().to_string();
+            let body = json!({"ClientRequestToken": token, "TransactItems": items}).to_string();
+            let (status, response) = self.link.call("TransactWriteItems", body).await?;
+            let text = String::from_utf8_lossy(&response);
+            ensure!(
+                status == 200 || text.contains("TransactionConflict"),
+                "{text}"
+            );
+            self.counts[usize::from(status != 200)].fetch_add(1, Ordering::Relaxed);
+            if status == 200 {
+                return Ok(());
+            }
+        }
+    }
+}
+
+async fn shared_counter(
+    setup: &Setup,
+    report: &mut Report,
+    servers: &[SocketAddr],
+    pids: &[u32],
+) -> anyhow::Result<()> {
+    let counts: Arc<[AtomicU64; 2]> = Arc::default();
+    let mut runs = Vec::new();
+    for _ in 0..setup.runs {
+        let links = Link::connect(servers, TRANSACTORS).await?.into_iter();
+        let transactors = links.map(|link| Transactor {
+            link,
+            counts: counts.clone(),
+        });
+        runs.push(drive(transactors.collect(), u64::MAX, pids, setup.time()).await?);
+    }
+    let [committed, cancelled] = counts.each_ref().map(|it| it.load(Ordering::Relaxed));
+    let get = json!({"TableName": TABLE, "Key": {"id": {"S": SHARED}}, "ConsistentRead": true});
+    let got = Link::to(servers[0])
+        .await?
+        .call_json("GetItem", get.to_string())
+        .await?;
+    let stored = &got["Item"]["n"]["N"];
+    ensure!(
+        stored.as_str() == Some(&committed.to_string()),
+        "the counter is {stored} after {committed} commits"
+    );
+    let rate = median(runs).per_second;
+    report.heading("Transactions that share one counter, with the same delay");
+    let per_commit = cancelled as f64 / committed as f64;
+    report.row(
+        "16 clients",
+        &[
+            ("Commits per second", rate),
+            ("Cancellations per commit", per_commit),
+        ],
+    );
+    report.note("Each client repeats a cancelled transaction at once.");
+    let what = format!("Transactions on one counter: commits per second (at least {COMMITS_MIN})");
+    report.target(&what, format!("{rate:.0}"), rate >= COMMITS_MIN);
     Ok(())
 }
 

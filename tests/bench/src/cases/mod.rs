@@ -1,10 +1,10 @@
 //! The benchmarks, one per file, and their shared helpers.
 //!
 //! - One node: [`get`], [`put`] and [`query`].
-//! - Requests to a cluster: [`cluster`], [`counters`], [`returned`], [`batch`], [`scan`] and
-//!   [`vectors`].
+//! - Requests to a cluster: [`cluster`], [`postgres`], [`counters`], [`entries`], [`returned`],
+//!   [`batch`], [`scan`] and [`vectors`].
 //! - Mixed workloads: [`ycsb`], [`large`], [`volume`] and [`cloud`].
-//! - Larger clusters: [`growth`] and [`messages`].
+//! - Larger clusters: [`scaling`], [`growth`] and [`messages`].
 //! - Global tables: [`regions`].
 //! - Leaderless tables: [`leaderless`].
 //! - The cache tier: [`cache`].
@@ -18,6 +18,7 @@ pub mod cache;
 pub mod cloud;
 pub mod cluster;
 pub mod counters;
+pub mod entries;
 pub mod foreground;
 pub mod get;
 pub mod growth;
@@ -26,11 +27,13 @@ pub mod leaderless;
 pub mod local;
 pub mod messages;
 pub mod pipeline;
+pub mod postgres;
 pub mod put;
 pub mod query;
 pub mod recovery;
 pub mod regions;
 pub mod returned;
+pub mod scaling;
 pub mod scan;
 pub mod vectors;
 pub mod volume;

@@ -78,9 +78,17 @@ impl Requests {
 
     /// Builds strong reads that expect the values that [`Requests::puts_of`] writes.
     pub fn strong_gets_of(items: &[(String, String)], bytes: usize) -> Arc<Requests> {
+        Requests::gets_of(items, bytes, true)
+    }
+
+    pub fn eventual_gets(keys: u64, bytes: usize) -> Arc<Requests> {
+        Requests::gets_of(&numbered(keys), bytes, false)
+    }
+
+    fn gets_of(items: &[(String, String)], bytes: usize, is_strong: bool) -> Arc<Requests> {
         let body = |(table, name): &(String, String)| {
             format!(
-                r#"{{"TableName":"{table}","Key":{{"id":{{"S":"{name}"}}}},"ConsistentRead":true}}"#
+                r#"{{"TableName":"{table}","Key":{{"id":{{"S":"{name}"}}}},"ConsistentRead":{is_strong}}}"#
             )
             .into()
         };
@@ -358,16 +366,26 @@ pub async fn create_table_of(server: SocketAddr, name: &str, members: &str) -> a
     create(server, name, &members).await
 }
 
-/// Like [`create_table`], but with 4 to 24 partitions. The nodes do not enforce the provisioned
-/// throughput that this takes.
+/// Like [`create_table`], but with more partitions, up to eight per node. The nodes do not enforce
+/// the provisioned throughput that this takes.
 pub async fn create_table_with_partitions(
     server: SocketAddr,
     name: &str,
     partitions: usize,
 ) -> anyhow::Result<()> {
+    create_partitioned(server, name, partitions, PLAIN).await
+}
+
+/// Combines [`create_table_with_partitions`] and [`create_table_of`].
+pub async fn create_partitioned(
+    server: SocketAddr,
+    name: &str,
+    partitions: usize,
+    members: &str,
+) -> anyhow::Result<()> {
     let units = partitions * WRITE_UNITS_PER_PARTITION;
     let members = format!(
-        r#""ProvisionedThroughput":{{"ReadCapacityUnits":1,"WriteCapacityUnits":{units}}},{PLAIN}"#
+        r#""ProvisionedThroughput":{{"ReadCapacityUnits":1,"WriteCapacityUnits":{units}}},{members}"#
     );
     create(server, name, &members).await
 }
