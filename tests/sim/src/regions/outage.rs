@@ -65,8 +65,6 @@ impl Globe {
         let mut missed = self.ranks_of_peers(index);
         missed.retain(|key, rank| !rank.is_expired && before.get(key) != Some(rank));
         self.hold_up_rows(index, HELD_UP_US);
-        // Frozen leaders keep their terms, but have had no time to trim their change logs.
-        self.regions[index].world.invariants.short_logs = Default::default();
         for &node in &nodes {
             self.regions[index].world.resume(node);
             self.regions[index].world.start(node);

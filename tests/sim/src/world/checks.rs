@@ -26,6 +26,10 @@ impl World {
             // Skip reactors with pending outputs, because the engine lacks their writes.
             for slot in node.slots.iter().filter(|c| c.outputs.is_empty()) {
                 let (reactor, store) = (&slot.reactor, &node.disk.store);
+                if !node.is_running() {
+                    // A frozen leader keeps its term, but cannot trim its change logs.
+                    self.invariants.short_logs = Default::default();
+                }
                 let emptied = reactor.inspect().filter(|(_, state)| state.emptied);
                 self.counts.seen_emptied += emptied.count() as u64;
                 if let Err(why) = self.invariants.sample(reactor, store, self.at_us) {
