@@ -33,7 +33,7 @@ const FLUSH_STAGGER_BYTES: usize = 2 << 20;
 /// A request to free log files causes a flush only once the flush limit divided by this number was
 /// appended. Such requests repeat while entries are retained for a replica.
 const REQUESTED_FLUSH_DIVISOR: usize = 4;
-/// The maximum interval between flushes if anything was applied, in µs.
+/// The maximum interval between flushes if anything was written, in µs.
 const FLUSH_US: u64 = 60_000_000;
 /// A follower retains this many entries, in case it becomes the leader of a learner that lags
 /// slightly.
@@ -98,7 +98,7 @@ impl FlushPolicy {
         }
         let limit = cx.config.tuning.flush_log_bytes;
         let due = cx.now.mono_us >= self.flushed_at + FLUSH_US
-            && cx.counts.applied > self.flushed_applied;
+            && (cx.counts.applied > self.flushed_applied || engine_bytes > 0);
         // Count only new bytes, because another flush would not free the entries that are retained
         // for other replicas. Before the first flush, the recovered entries count too.
         let appended_bytes = match self.number {

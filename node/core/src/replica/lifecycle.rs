@@ -21,14 +21,14 @@ use crate::partition::Partition;
 use crate::partition::command::{
     Command, CommandKind, ReplicaLocation, ReplicaState, replica_key, replica_ranges,
 };
-use crate::store::{Batch, CANCELLED, ColumnFamily, LogWrite, RecoveredLog};
+use crate::store::{Batch, ColumnFamily, LogWrite, PARTITION_TOMBSTONE, RecoveredLog};
 use crate::time::Now;
 use crate::wire::RaftMessage;
 
 /// For this many ticks, the first replica of a new group campaigns until the others exist and a
 /// leader is elected.
 pub(super) const CAMPAIGN_TICKS: u32 = 10;
-/// How long the tombstone of a cancelled learner is kept, in µs.
+/// How long the tombstone of a partition's replica is kept, in µs. It spans several flushes.
 const REPLICA_TOMBSTONE_US: u64 = 600_000_000;
 
 /// What a reactor knows about replicas that do not exist yet, or no longer exist.
@@ -37,14 +37,16 @@ pub struct Lifecycle {
     /// Logs found at startup whose group is not known yet.
     pub(super) unclaimed_logs: BTreeMap<ReplicaId, RecoveredLog>,
     /// The last metadata replica that was removed from this node. No replica with this or a lower
-    /// id is created again. Partitions need no such tombstone, because their replicas are created
-    /// only from a view that is at least as new as this start of the node. A metadata replica must
-    /// be able to start before there is a view.
+    /// id is created again. This tombstone never expires, because a metadata replica must be able
+    /// to start before there is a view.
     pub(super) metadata_tombstone: Option<ReplicaId>,
-    /// Partition learners that the metadata has cancelled, with the time of cancellation in µs.
-    /// They are never created again. The leader may have added one just before the cancellation,
-    /// and relies on the entries that it sent. The metadata then lists the learner again until the
-    /// leader has removed it.
+    /// The replicas of partitions that were destroyed, with the time in µs. They have forgotten
+    /// their votes and entries, so they are never created again. Two things would do that:
+    ///
+    /// - The leader may have added a learner just before the metadata cancelled it. The metadata
+    ///   then lists the learner again until the leader has removed it.
+    /// - Until the next flush, a crash can take the engine back to the split that created the
+    ///   replica. The node may then serve before it learns of the removal.
     pub(super) replica_tombstones: BTreeMap<ReplicaId, u64>,
     /// Replica state found at startup without a log: either an interrupted removal or a lost log.
     pub(super) leftover_states: BTreeMap<GroupId, ReplicaState>,
@@ -155,15 +157,14 @@ impl Lifecycle {
                 ..Default::default()
             });
         }
-        let write = if !is_metadata && replica.state().member_version == 0 {
-            self.tombstone_replica(cx.now, replica_id)
-        } else {
+        let write = if is_metadata {
             LogWrite {
                 replica: replica_id,
-                reset: is_metadata.then_some(crate::store::LEFT),
-                remove: !is_metadata,
+                reset: Some(crate::store::METADATA_TOMBSTONE),
                 ..Default::default()
             }
+        } else {
+            self.tombstone_replica(cx.now, replica_id)
         };
         cx.log.push_synced(write);
         self.destroying
@@ -222,12 +223,12 @@ impl Lifecycle {
         self.replica_tombstones.insert(replica, now.mono_us);
         LogWrite {
             replica,
-            reset: Some(CANCELLED),
+            reset: Some(PARTITION_TOMBSTONE),
             ..Default::default()
         }
     }
 
-    /// Removes the tombstones that are old enough for every leader to know of the cancellation.
+    /// Removes the tombstones that are old enough for every leader to know of the removal.
     pub fn expire_replica_tombstones(&mut self, cx: &mut Context) {
         let now = cx.now.mono_us;
         let is_old = |since: &u64| now > since.saturating_add(REPLICA_TOMBSTONE_US);

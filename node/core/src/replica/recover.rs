@@ -52,11 +52,11 @@ impl Lifecycle {
     ) -> Result<(), Error> {
         let mut states = read_states(store)?;
         for log in raft_logs(logs) {
-            if log.base == store::LEFT {
+            if log.base == store::METADATA_TOMBSTONE {
                 self.metadata_tombstone = self.metadata_tombstone.max(Some(log.replica));
                 continue;
             }
-            if log.base == store::CANCELLED {
+            if log.base == store::PARTITION_TOMBSTONE {
                 self.replica_tombstones.insert(log.replica, cx.now.mono_us);
                 continue;
             }

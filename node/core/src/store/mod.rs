@@ -270,11 +270,11 @@ pub trait Store: Reader + Send + Sync + fmt::Debug {
     fn space(&self) -> Result<Space>;
 }
 
-/// The log base that marks a replica as removed from its group (a replica tombstone). Its ID has
-/// voted and must never be reused.
-pub const LEFT: (u64, u64) = (1 << 62, 0);
-/// Like [`LEFT`], for a partition replica that was cancelled before it received anything.
-pub const CANCELLED: (u64, u64) = (1 << 62, 1);
+/// The log base that marks a replica of the metadata as removed from its group. Its ID has voted
+/// and must never be reused.
+pub const METADATA_TOMBSTONE: (u64, u64) = (1 << 62, 0);
+/// Like [`METADATA_TOMBSTONE`], for a replica of a partition. It is removed after some minutes.
+pub const PARTITION_TOMBSTONE: (u64, u64) = (1 << 62, 1);
 
 /// The bit that marks a log as the journal of leaderless replicas. The other bits of its ID are
 /// those of the replicas' root partition.

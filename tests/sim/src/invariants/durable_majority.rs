@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_core::consensus::RaftGroup;
 use kv_core::ids::{GroupId, ReplicaId};
 use kv_core::partition::command::{Command, CommandKind};
-use kv_core::store::{CANCELLED, LogWrite};
+use kv_core::store::{LogWrite, PARTITION_TOMBSTONE};
 use raft::Storage as _;
 use raft::eraftpb::Entry;
 
@@ -108,7 +108,7 @@ impl DurableMajority {
 
     pub fn on_synced(&mut self, node: u64, group: GroupId, write: &LogWrite) {
         let log = self.groups.entry(group).or_default();
-        if let Some((index, _)) = write.reset.filter(|base| *base != CANCELLED) {
+        if let Some((index, _)) = write.reset.filter(|base| *base != PARTITION_TOMBSTONE) {
             log.bases.insert(node, index);
             for (_, nodes) in log.entries.range_mut((index + 1, 0)..) {
                 *nodes &= !(1 << node);

@@ -1,15 +1,11 @@
 //! A removed replica never participates again, because IDs are never reused and a retired identity
 //! never votes. Once a node's disk has deleted a replica or holds only its tombstone, no replica
 //! with that ID participates or votes anywhere.
-//!
-//! A replica that a local split created may reappear without sending anything. A crash can lose
-//! both its removal and the split from the engine, and replaying the parent's log then recreates
-//! it. It is removed again before its node participates.
 
 use std::collections::BTreeSet;
 
 use kv_core::ids::ReplicaId;
-use kv_core::store::{CANCELLED, LEFT, LogWrite};
+use kv_core::store::{LogWrite, METADATA_TOMBSTONE, PARTITION_TOMBSTONE};
 
 use super::Result;
 
@@ -35,7 +31,7 @@ impl RemovedAreSilent {
     }
 
     pub fn on_synced(&mut self, write: &LogWrite) -> Result {
-        if write.remove || matches!(write.reset, Some(LEFT | CANCELLED)) {
+        if write.remove || matches!(write.reset, Some(METADATA_TOMBSTONE | PARTITION_TOMBSTONE)) {
             self.removed.insert(write.replica);
             return Ok(());
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use kv_core::ids::ReplicaId;
-use kv_core::store::{LEFT, LogWrite};
+use kv_core::store::{LogWrite, METADATA_TOMBSTONE};
 
 use super::Result;
 
@@ -16,7 +16,7 @@ pub struct Votes {
 
 impl Votes {
     pub fn on_synced(&mut self, write: &LogWrite) -> Result {
-        if write.remove || write.reset == Some(LEFT) {
+        if write.remove || write.reset == Some(METADATA_TOMBSTONE) {
             self.persisted.remove(&write.replica);
             return Ok(());
         }

@@ -215,10 +215,14 @@ impl Globe {
         if let Some(key) = unexpected.filter(|_| region.members().len() > 1) {
             return Err(format!("{} has reached no other region", name_of(key)));
         }
+        let mut regions = self.regions.iter();
+        let were_clocks_ahead = regions.any(|it| it.world.invariants.were_clocks_ahead);
         for (key, expected) in expected {
             // Tombstones are purged, and so are items that have expired. The horizon does not reach
-            // the tombstones of nodes that have all started with a time that is a day ahead.
-            let is_ahead = HlcTimestamp(expected.0.version.clock).wall_ms() / 1000 > FAR_FUTURE_S;
+            // the tombstones of nodes that have all started with a time that is a day ahead. The
+            // rank of an expiry does not tell when its tombstone was written.
+            let is_ahead = HlcTimestamp(expected.0.version.clock).wall_ms() / 1000 > FAR_FUTURE_S
+                || expected.0.is_expired && were_clocks_ahead;
             let found = items.get(key);
             let expected = Some(expected).filter(|v| v.1.is_some() || is_ahead && found.is_some());
             let item = found.and_then(|value| value.1.as_ref());

@@ -36,7 +36,7 @@ impl Lifecycle {
         } = split_init;
         let (id, replica_id) = (state.group(), ReplicaId(state.replica));
         cx.config.reservations.child_initialized(replica_id);
-        // A cancelled replica may have voted and forgotten its vote. Replaying the parent must not
+        // A destroyed replica may have voted and forgotten its vote. Replaying the parent must not
         // re-create it.
         let may_exist = may_exist(cx, &state);
         // A child that had started may have split too. It must replay those splits before it is
@@ -198,4 +198,39 @@ fn dedup_table_from_rows(rows: Vec<(u64, DedupEntry)>) -> DedupTable {
         table.load(number, dedup_entry);
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::GroupId;
+    use crate::reactor::{Reactor, fixtures};
+    use crate::store::memory::MemoryStore;
+    use crate::time::Now;
+
+    #[test]
+    fn replayed_split_does_not_bring_back_a_destroyed_child() {
+        let store = MemoryStore::default();
+        let mut node = Reactor::start(fixtures::config(), &store, &[], Now::default()).unwrap();
+        let (lifecycle, cx, snapshots) = (&mut node.lifecycle, &mut node.cx, &mut node.snapshots);
+        let split = SplitInit {
+            state: ReplicaState {
+                group: 5,
+                replica: 1,
+                member_version: 1,
+                applied_index: 2,
+                applied_term: 1,
+                ..Default::default()
+            },
+            requests: Vec::new(),
+            intents: Intents::default(),
+            campaigns: false,
+        };
+        let created = lifecycle.init_split_child(cx, snapshots, split.clone());
+        assert_eq!(created, Some(true));
+
+        lifecycle.destroy_replica(cx, snapshots, GroupId(5));
+        assert!(lifecycle.finish_destroying(&mut cx.outbox, u64::MAX));
+        assert_eq!(lifecycle.init_split_child(cx, snapshots, split), None);
+    }
 }

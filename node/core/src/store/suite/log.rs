@@ -8,7 +8,7 @@ use raft::eraftpb::{Entry, EntryType, HardState};
 use super::{Choices, LogHarness};
 use crate::ids::ReplicaId;
 use crate::store::span::{Logs, Span, Spans};
-use crate::store::{LEFT, LogStore, LogWrite, RecoveredLog};
+use crate::store::{LogStore, LogWrite, METADATA_TOMBSTONE, RecoveredLog};
 
 /// Runs every check. The randomized check runs once per seed.
 pub fn all<H: LogHarness>(harness: &mut H, seeds: Range<u64>) {
@@ -234,13 +234,13 @@ fn truncation_and_reset<H: LogHarness>(harness: &mut H) {
     );
     // Write a replica tombstone, whose index is far above all entries, and then remove it.
     let left = LogWrite {
-        reset: Some(LEFT),
+        reset: Some(METADATA_TOMBSTONE),
         ..write(1)
     };
     log.append(&[left], true).expect("left");
     let log = harness.crash(log, 0);
     let found = only(&log);
-    assert_eq!((found.base, found.entries.len()), (LEFT, 0));
+    assert_eq!((found.base, found.entries.len()), (METADATA_TOMBSTONE, 0));
     let gone = LogWrite {
         remove: true,
         ..write(1)
