@@ -46,20 +46,26 @@ TITLE = """\
 #: The points of the summary. Each placeholder is the result of the benchmark's first target that
 #: contains the text after the colon. A point is left out if its benchmark has no results.
 SUMMARY = [
-    "**More nodes serve more requests.** Twelve nodes serve {scaling:Strongly consistent gets, 12} times as "
-    "many strongly consistent reads as three, and {scaling:Puts, 12} times as many writes. A larger "
-    "cluster forwards more of its reads.",
-    "**Against etcd,** three nodes serve {cluster:Put 1000 B} times as many durable writes of 1 KB, and "
-    "{cluster:Read 1000 B} times as many linearizable reads.",
-    "**Against PostgreSQL** with two standbys, they serve {postgres:64 connections} times as many writes "
-    "from 64 connections, and {postgres:1 connection} times as many from one.",
-    "**Indexes and transactions have a price.** Five global indexes leave {entries:indexes: throughput} of "
-    "the rate of puts. Transactions run at {entries:items: throughput} of the rate of batches. Those that "
-    "all change one item commit {counters:Transactions} times per second on a cloud volume.",
+    "**Throughput grows more slowly than the cluster.** With each node limited to a tenth of a core, six "
+    "nodes serve {scaling:Strongly consistent gets, 6} times as many strongly consistent gets as three, and "
+    "twelve serve {scaling:Strongly consistent gets, 12} times as many. For puts, the factors are "
+    "{scaling:Puts, 6} and {scaling:Puts, 12}. Three nodes serve every get locally, whereas larger clusters "
+    "forward most gets to another node.",
+    "**Against etcd,** three nodes serve {cluster:Put 1000 B} times as many durable puts of 1 KB, and "
+    "{cluster:Read 1000 B} times as many strongly consistent gets. ringkv reads under leases, whereas etcd "
+    "confirms reads with a quorum.",
+    "**Against PostgreSQL** with two standbys, three nodes serve {postgres:64 connections} times as many puts "
+    "from 64 connections, and {postgres:1 connection} times as many from one connection. Only ringkv "
+    "authenticates its requests and encrypts its replication.",
+    "**Indexes and transactions are slower.** With five global indexes, puts run at {entries:indexes: throughput} "
+    "of their usual rate. Transactions run at {entries:items: throughput} of the rate of batches. If 16 clients "
+    "change the same item, and each sync takes 2 ms, they commit {counters:Transactions} transactions per second.",
+    "**Scans delay other requests.** Beside 32 scans that saturate the machine, the p99 latency of gets is {scan:beside 32 scans} µs.",
 ]
 CAVEAT = """\
-All servers shared one small machine, so rely on the ratios and not on the absolute figures. We have
-not measured Amazon DynamoDB or ScyllaDB. Measure your own workload before you decide.
+[Targets](#targets) shows which results miss the project's goals. All servers shared one small
+machine, so the ratios say more than the absolute figures. We have not measured Amazon DynamoDB or
+ScyllaDB. Measure your own workload before you decide.
 """
 
 METHOD = """\
@@ -82,7 +88,9 @@ Unless a table or a command says otherwise, the measurements follow these rules:
 - Every request to ringkv is signed, and the nodes verify the signature.
 - Values are random Base64 text, which the nodes' LZ4 cannot compress.
 - A number is the median of three runs. A run lasts five seconds, or until a load or a scan is
-  complete. Systems that are compared run alternately.
+  complete. Systems that are compared run alternately, and one run of each makes a *round*. A ratio
+  in the summary or a target is the median of the rounds' ratios, so it can differ from the quotient
+  of two numbers in a table.
 
 The tables use these terms:
 
