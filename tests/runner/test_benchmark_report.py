@@ -69,5 +69,5 @@ def test_separate_runs_combine_into_one_page():
 def test_the_summary_quotes_the_stored_results():
     found = [["Put, 64 connections", "1.25", True], ["Put, 1 connection", "0.75", False]]
     summary = " ".join(page.page({"postgres": result("one", [], found)}).partition("## Method")[0].split())
-    assert "1.25 times as many writes from 64 connections, and 0.75 times" in summary
+    assert "1.25 times as many puts from 64 connections, and 0.75 times" in summary
     assert "etcd" not in summary
