@@ -61,6 +61,11 @@ impl Globe {
             }
         }
         self.run_with_healthy_peers(index, OUTAGE_US)?;
+        // The simulated operator restarts the nodes that it has added, which ends the outage.
+        let world = &mut self.regions[index].world;
+        if (nodes[survivors..].iter()).any(|node| world.node(*node).is_running()) {
+            return Ok(());
+        }
 
         let mut missed = self.ranks_of_peers(index);
         missed.retain(|key, rank| !rank.is_expired && before.get(key) != Some(rank));
