@@ -49,7 +49,7 @@ SUMMARY = [
     "**Throughput grows more slowly than the cluster.** With each node limited to a tenth of a core, six "
     "nodes serve {scaling:Strongly consistent gets, 6} times as many strongly consistent gets as three, and "
     "twelve serve {scaling:Strongly consistent gets, 12} times as many. For puts, the factors are "
-    "{scaling:Puts, 6} and {scaling:Puts, 12}. Three nodes serve every get locally, whereas larger clusters "
+    "{scaling:Puts, 6} and {scaling:Puts, 12}. Three nodes serve most gets locally, whereas larger clusters "
     "forward most gets to another node.",
     "**Against etcd,** three nodes serve {cluster:Put 1000 B} times as many durable puts of 1 KB, and "
     "{cluster:Read 1000 B} times as many strongly consistent gets. ringkv reads under leases, whereas etcd "
